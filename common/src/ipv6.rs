@@ -5,7 +5,7 @@
 
 use crate::{Frame, Kind, Notes, wire};
 
-/// Classifies the IPv6 packet at `offset` as a flow that matches NDP would, and advances `offset`
+/// Classifies the IPv6 packet at `offset` the way Open vSwitch matches it, and advances `offset`
 /// to the ICMPv6 message.
 #[inline(always)]
 pub(crate) fn classify<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -> Kind {

@@ -27,6 +27,25 @@ pub enum MessageRole {
     Announces,
 }
 
+#[doc(hidden)]
+impl MessageRole {
+    /// An ARP request, or a Neighbor or Router Solicitation.
+    pub const REQUEST: Self = Self::Asks;
+    /// A unicast ARP reply, NA or RA.
+    pub const REPLY: Self = Self::Answers;
+    /// A gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA.
+    pub const ANNOUNCEMENT: Self = Self::Announces;
+}
+
+#[doc(hidden)]
+impl Sender {
+    /// Whether the frame is a request, a reply or an announcement.
+    #[must_use]
+    pub const fn role(&self) -> MessageRole {
+        self.act
+    }
+}
+
 impl ParsedHeaders {
     /// The kind of message.
     #[must_use]

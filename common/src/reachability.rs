@@ -1,4 +1,4 @@
-//! Tracks whether the paths this node sends on see any return traffic. A path is the traffic to
+//! Tracks, for each path, whether this node's packets get any response. A path is the traffic to
 //! one address via one MAC, or from one local EgressIP. Healing (the repair of stale MAC bindings)
 //! relies on this to detect broken paths.
 //!

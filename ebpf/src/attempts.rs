@@ -23,7 +23,7 @@ use crate::mac_number;
 /// How many packets from a MAC are inspected after a second or later unanswered SYN or echo
 /// request. One is not enough: other addresses may send from that MAC too.
 const MAX_SAMPLES: u16 = u16::MAX;
-/// The upper limit of `ExpectedAnswers::awaited`. Further attempts are still counted.
+/// How many outstanding replies from one host may each add a service to `ANSWERED`.
 const MAX_AWAITED: u64 = 16;
 /// A service is considered filtered if its host is still sending other traffic this many
 /// nanoseconds after the second unanswered attempt.

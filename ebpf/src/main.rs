@@ -139,7 +139,7 @@ fn process_neighbour_frame<C: Context>(context: &C) -> Option<Classified> {
     let (verdict, is_outgoing) = opaque_verdict(verdict, is_outgoing)?;
 
     let interface_index = context.interface_index();
-    // The setting is the direction of received frames, so flip it for transmitted ones.
+    // `settings.direction` applies to received frames. Transmitted ones go the opposite way.
     let direction = Direction::from_number(settings.direction ^ u8::from(is_outgoing))?;
     let failed_check = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
     // SAFETY: this helper takes no arguments.

@@ -39,7 +39,7 @@ static PROBED: HashMap<[u8; 16], u64, PROBED_MAX_ENTRIES> = HashMap::new();
 static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
 
 /// Records a unicast IP packet to or from the bridge MAC on the gateway VLAN. The frame must not be
-/// NDP.
+/// NDP. `is_attempt` is set for TCP SYNs and echo requests, which call for a reply.
 ///
 /// The direction is derived from the MACs, because a hairpinned packet looks like an incoming one
 /// at egress.
@@ -57,7 +57,7 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
     }
 
     let packet = Addresses::from_frame(frame)?;
-    // Accept packets to the bridge MAC, and unicast packets from it. `mac` is the neighbour's.
+    // Accept packets to the bridge MAC, and unicast (bit 0 clear) from it. `mac` is the peer's.
     let is_sent = destination_mac != bridge_mac;
     let (local, mut remote, mac) = if !is_sent {
         (packet.destination, packet.source, source_mac)
@@ -84,7 +84,7 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
         mac,
         kind,
     };
-    // A packet can be on two paths: the one to its neighbour, and the one from its EgressIP.
+    // Track the path to the neighbour, if enabled, and then the path from the packet's EgressIP.
     if scope.has_neighbours != 0
         && note_path(PathKey::new(scope.seed, remote, mac), is_sent, is_attempt)
     {

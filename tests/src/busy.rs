@@ -18,8 +18,8 @@ use crate::{
     stream::with_background_task,
 };
 
-/// Networks that need a pod: the default network, plus five UDNs that contact hosts for the first
-/// time.
+/// Networks that need a pod: the default network, plus five UDNs that send packets to hosts they
+/// have not contacted before.
 pub const PODS: [u16; 6] = [0, 1, 2, 3, 4, 5];
 
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 64, 1);

@@ -21,7 +21,7 @@ const DISCARD_PORT: u16 = 9;
 
 /// Waits for the meters' token buckets to refill. Open vSwitch doesn't expose the fill level, but
 /// each bucket holds one second's worth of packets.
-pub fn wait_for_refill() {
+pub fn wait_for_meter_refill() {
     thread::sleep(Duration::from_secs(1));
 }
 
@@ -60,14 +60,14 @@ pub fn set_rate_limit(lab: &Lab, rate: u32) -> anyhow::Result<()> {
 /// # Errors
 /// If the pod cannot send.
 pub fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
-    scan_at(lab, 10_000, stop)
+    scan_at_rate(lab, 10_000, stop)
 }
 
 /// Like [`scan`], but at `rate` packets per second.
 ///
 /// # Errors
 /// If the pod cannot send.
-pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> {
+pub fn scan_at_rate(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> {
     let bind = || UdpSocket::bind("0.0.0.0:0");
     let socket = lab.pod_netns(Network(1)).enter(bind)??;
     let start = Instant::now();

@@ -119,9 +119,18 @@ pub async fn flood(
     let remotes = vec![server.remote()];
     let clock = Clock::start();
     let keep_default_options = |options| options;
-    let mut event_loop =
-        Mirroring::start(None, remotes, &group, clock, settings, keep_default_options).await?;
-    // Disable packet-ins in `all` mode, so that packets have to wait for a copy of the row.
+    let no_lock = None;
+    let mut event_loop = Mirroring::start(
+        no_lock,
+        remotes,
+        &group,
+        clock,
+        settings,
+        keep_default_options,
+    )
+    .await?;
+    // With `--mirror all`, the followers' ARP requests do not reach the agent in this test, so a
+    // follower has to wait for its copy of the row.
     let has_packet_ins = mode != MirrorTo::All;
     event_loop.set_mode(mode, has_packet_ins);
     // Pods use only the legitimate neighbours, which are in the documentation range 192.0.2.0/24.

@@ -57,7 +57,7 @@ pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
     // An outage of `None` means that the stream did not recover within the limit.
     let outages: Vec<_> = streams
         .iter()
-        .map(|stream| stream.outage(fault_time, MAX_OUTAGE))
+        .map(|stream| stream.time_to_recover(fault_time, MAX_OUTAGE))
         .collect();
     println!("outages: {outages:?}");
     assert!(
@@ -69,7 +69,7 @@ pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
 
 /// Silently changes a host's MAC while it exchanges every kind of two-way traffic with the pod on
 /// `network`, and asserts that the traffic recovers.
-pub fn move_host(rig: &Rig, network: Network) {
+pub fn assert_host_move_heals(rig: &Rig, network: Network) {
     let pod = rig.lab.pod_netns(network);
     let host_number = 20;
     let mut host = MovingHost::start(&rig.lab, host_number, &pod, &Kind::TWO_WAY).unwrap();
@@ -107,7 +107,7 @@ pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
 }
 
 /// Silently changes the gateway's MAC while a network's pod sends through it.
-pub fn move_gateway(rig: &Rig, network: Network) {
+pub fn assert_gateway_move_heals(rig: &Rig, network: Network) {
     let streams = routed_streams(rig, network);
     let mac = Mac([2, 0xaa, 0, 0, 0, 1]);
     let fault_time = set_gateway_mac(rig, mac);
@@ -161,8 +161,8 @@ pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
 /// the gateway. Requires pods on networks 0 and 1.
 pub fn heal_each_fault(rig: &Rig) {
     add_egress_ips(rig);
-    move_host(rig, Network(1));
-    move_gateway(rig, Network(1));
+    assert_host_move_heals(rig, Network(1));
+    assert_gateway_move_heals(rig, Network(1));
     let streams = routed_streams(rig, Network::DEFAULT);
     let fault_time = misdirect_egress_ips(rig);
     assert_recovered(rig, &streams, fault_time);

@@ -72,15 +72,20 @@ pub fn unsupported_reason() -> Option<String> {
 pub struct Programs(Ebpf);
 
 impl Programs {
-    /// Reads an object and creates its maps. `tag` is the base of the mark set on frames.
+    /// Reads an object and creates its maps. If `mark_base` is given, the tc programs set
+    /// `skb->mark` to that value plus the decision.
     ///
     /// # Errors
     /// If aya or the kernel rejects the object.
-    pub fn open(name: &str, policy: Option<&Policy>, tag: Option<u32>) -> anyhow::Result<Self> {
+    pub fn open(
+        name: &str,
+        policy: Option<&Policy>,
+        mark_base: Option<u32>,
+    ) -> anyhow::Result<Self> {
         let validate = Validate::default();
         Self::open_with(
             name,
-            &Settings::new(Direction::Ingress, policy, tag, validate),
+            &Settings::new(Direction::Ingress, policy, mark_base, validate),
         )
     }
 
@@ -102,16 +107,16 @@ impl Programs {
     ///
     /// # Errors
     /// If aya or the kernel rejects the object.
-    pub fn open_plain(name: &str) -> anyhow::Result<Self> {
+    pub fn open_unconfigured(name: &str) -> anyhow::Result<Self> {
         Ok(Self(Ebpf::load_file(object(name))?))
     }
 
-    /// Enables path tracking, as used for healing, on the /16 and /64 subnets containing the given
-    /// node addresses.
+    /// Makes the programs track whether sent packets get a response, as healing does. This covers
+    /// the /16 and /64 subnets that contain the given node addresses.
     ///
     /// # Errors
-    /// If the object lacks the path scope map.
-    pub fn track_paths(&mut self, ipv4: Ipv4Addr, ipv6: Ipv6Addr) -> anyhow::Result<()> {
+    /// If the object lacks the `PATH_SCOPE` map.
+    pub fn track_reachability(&mut self, ipv4: Ipv4Addr, ipv6: Ipv6Addr) -> anyhow::Result<()> {
         let subnet = |node: Ipv6Addr, host_bits: u32| reachability::Subnet {
             node: reachability::address(node.octets()),
             mask: reachability::address((u128::MAX << host_bits).to_be_bytes()),

@@ -50,7 +50,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
 ///
 /// # Errors
 /// If the transaction fails.
-pub async fn gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gateway>> {
+pub async fn create_gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gateway>> {
     let gateways: Vec<Gateway> = (1..=count)
         .map(|number| Gateway {
             router: Uuid::random(),
@@ -58,14 +58,14 @@ pub async fn gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gatew
             port: follower_port(number).into(),
         })
         .collect();
-    let inserts: Vec<Operation> = gateways.iter().flat_map(add).collect();
+    let inserts: Vec<Operation> = gateways.iter().flat_map(insert_gateway).collect();
     client.transact(&inserts).await?;
     Ok(gateways)
 }
 
 /// Builds the operations that insert a gateway router and its port.
 #[must_use]
-pub fn add(gateway: &Gateway) -> [Operation; 2] {
+pub fn insert_gateway(gateway: &Gateway) -> [Operation; 2] {
     let port = Operation::insert("Logical_Router_Port")
         .uuid(gateway.port_row)
         .set("name", &*gateway.port)
@@ -80,7 +80,7 @@ pub fn add(gateway: &Gateway) -> [Operation; 2] {
 
 /// Builds an operation that deletes a gateway router along with its port.
 #[must_use]
-pub fn remove(gateway: &Gateway) -> Operation {
+pub fn delete_gateway(gateway: &Gateway) -> Operation {
     Operation::delete("Logical_Router")
         .by_uuid(gateway.router)
         .into()
@@ -88,7 +88,12 @@ pub fn remove(gateway: &Gateway) -> Operation {
 
 /// Builds an operation that inserts a static binding.
 #[must_use]
-pub fn insert(port: &str, ip: &str, mac: &str, override_dynamic_mac: bool) -> Operation {
+pub fn insert_static_binding(
+    port: &str,
+    ip: &str,
+    mac: &str,
+    override_dynamic_mac: bool,
+) -> Operation {
     Operation::insert(STATIC_MAC_BINDING)
         .set("logical_port", port)
         .set("ip", ip)

@@ -72,7 +72,7 @@ impl<'a> Failovers<'a> {
     /// agent cannot update `MAC_Binding` rows either.
     ///
     /// Pods must already have resolved their routers, and the agent must be running with
-    /// [`crate::rig::LONG_GRACE`].
+    /// [`crate::rig::LONG_MIRROR_GRACE_FLAG`].
     ///
     /// # Errors
     /// If ovn-controller is not running.
@@ -115,8 +115,8 @@ impl<'a> Failovers<'a> {
 
     /// Announces each address with an unsolicited NA, or with a gratuitous ARP request and reply.
     ///
-    /// The reply is needed because the eBPF program only reports the first request for a given MAC.
-    /// The reply's packet-in keeps the redirect from expiring.
+    /// The agent must see repeated announcements to keep the redirect from expiring. The eBPF
+    /// program reports only the first request from a MAC, but replies arrive as packet-ins.
     ///
     /// # Errors
     /// If a lab operation fails.
@@ -168,7 +168,7 @@ impl<'a> Failovers<'a> {
     ///
     /// # Errors
     /// If no pass succeeds before the timeout.
-    pub fn expect(
+    pub fn announce_and_check(
         &self,
         announcements: &[(IpAddr, Mac)],
         from: Network,

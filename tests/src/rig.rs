@@ -28,7 +28,7 @@ use crate::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Builder, Family, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab,
         NODE_IPV4, Network, wait_until,
     },
-    tools::stdout,
+    tools::run_checked,
 };
 
 const ETHERTYPE_VLAN: [u8; 2] = [0x81, 0x00];
@@ -40,7 +40,7 @@ const NEIGHBOR_SOLICITATION: u8 = 135;
 /// The default timeout, generous enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The ping timeout. OVN buffers a packet for up to 10 s.
-pub const PING: Duration = Duration::from_secs(10);
+pub const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The flags that enable steering.
 pub const STEER: [&str; 2] = [
     "--enable-network-segmentation",
@@ -51,28 +51,28 @@ pub const STEER: [&str; 2] = [
 pub const COOKIE: &str = "0x6e65696768737472";
 
 /// Flags that enable steering without a lease, so the flows outlive the agent.
-pub const STEER_WITHOUT_LEASE: [&str; 2] = ["--steer", "--no-lasting-flows"];
+pub const STEER_PERMANENTLY: [&str; 2] = ["--steer", "--no-lasting-flows"];
 
 /// Keeps the agent steering while a test holds the mirror's lock to prevent row updates.
-pub const LONG_GRACE: &str = "--mirror-grace=3600";
+pub const LONG_MIRROR_GRACE_FLAG: &str = "--mirror-grace=3600";
 
 /// Returns whether a dumped flow's cookie is [`COOKIE`]. A substring match is not enough, because
 /// the steering lease mentions the cookie in its actions.
-pub fn is_planned(flow: &str) -> bool {
+pub fn has_agent_cookie(flow: &str) -> bool {
     flow.starts_with(&format!("cookie={COOKIE}"))
 }
 
 /// The number of steering flows on a dual-stack bridge with one ingress port, regardless of the
 /// number of followers.
-pub const FLOWS: usize = 23;
+pub const FLOW_COUNT: usize = 23;
 
 /// Returns whether the status shows that all steering flows are installed on `bridge`.
 ///
-/// Version 0.1.0 installs fewer than [`FLOWS`]. It is accepted so that `NEIGHSTEER_BIN` can be used
+/// Version 0.1.0 installs fewer than [`FLOW_COUNT`]. It is accepted so that `NEIGHSTEER_BIN` can be used
 /// to confirm that a test fails on that version.
 pub fn is_steered(status: &Value, bridge: &Value) -> bool {
     let is_old_version = status["version"] == "0.1.0" && bridge["flows"] != 0;
-    bridge["converged"] == true && (bridge["flows"] == FLOWS || is_old_version)
+    bridge["converged"] == true && (bridge["flows"] == FLOW_COUNT || is_old_version)
 }
 
 /// A lab with a private directory for BPF pins. Every constructor except [`Rig::from_lab`] starts
@@ -87,7 +87,6 @@ pub struct Rig {
 
 impl Drop for Rig {
     fn drop(&mut self) {
-        // Each test needs its own pin directory, because `cleanup` detaches every program it finds.
         drop(fs::remove_dir_all(&self.bpffs));
     }
 }
@@ -107,6 +106,7 @@ impl Rig {
     pub fn from_lab(lab: Lab) -> Self {
         let bpffs = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(bpffs).unwrap();
+        // Each test needs its own pin directory, because `cleanup` detaches every program it finds.
         let bpffs = bpffs.join(format!("neighsteer-test-{}", lab.state().id));
         fs::create_dir(&bpffs).unwrap();
         Self {
@@ -232,7 +232,7 @@ impl Rig {
     /// Asserts that the network's pod can ping `address`.
     #[track_caller]
     pub fn ping(&self, network: Network, address: IpAddr) {
-        let answer = self.lab.ping(network, address, PING).unwrap();
+        let answer = self.lab.ping(network, address, PING_TIMEOUT).unwrap();
         assert!(
             answer.is_some(),
             "no reply from {address}: {}",
@@ -243,19 +243,19 @@ impl Rig {
     /// Runs `ovn-nbctl` and asserts that it succeeds.
     #[track_caller]
     pub fn nbctl(&self, arguments: &[&str]) {
-        stdout(self.lab.tool("ovn-nbctl").args(arguments));
+        run_checked(self.lab.tool("ovn-nbctl").args(arguments));
     }
 
     /// Inserts a binding for `ip` on the source, with the current timestamp.
-    pub fn source_learns(&self, ip: &str) {
+    pub fn insert_source_binding(&self, ip: &str) {
         self.lab
             .insert_mac_binding(Network::DEFAULT, ip, "02:aa:00:00:00:09", now_ms())
             .unwrap();
     }
 
-    /// Like [`Rig::source_learns`], but also adds a route via `ip`. Next hops are mirrored to all
-    /// followers in every mode.
-    pub fn source_learns_next_hop(&self, ip: &str) {
+    /// Like [`Rig::insert_source_binding`], but also adds a route via `ip`. Next hops are mirrored
+    /// to all followers in every mode.
+    pub fn make_source_learn_next_hop(&self, ip: &str) {
         let prefix = if ip.contains(':') {
             "2001:db8:7::/48"
         } else {
@@ -264,7 +264,7 @@ impl Rig {
         let router = Network::DEFAULT.gateway_router();
         let port = Network::DEFAULT.external_port();
         self.nbctl(&["--ecmp", "lr-route-add", &router, prefix, ip, &port]);
-        self.source_learns(ip);
+        self.insert_source_binding(ip);
     }
 
     /// Waits for a bridge's shared lookup to reach `state`, and returns its status.
@@ -284,7 +284,7 @@ impl Rig {
 
     /// Waits until exactly the given networks have a binding for `address`, and returns the bound
     /// MACs.
-    pub fn wait_for_bindings(&self, address: IpAddr, networks: &[u16]) -> Vec<String> {
+    pub fn wait_for_bindings_on_networks(&self, address: IpAddr, networks: &[u16]) -> Vec<String> {
         let mut expected: Vec<String> = networks
             .iter()
             .map(|id| Network(*id).external_port())
@@ -417,7 +417,7 @@ impl Rig {
     /// no flows.
     pub fn connect_under_churn(&self, networks: &[Network], count: usize) {
         self.wait_for_lease();
-        let churn = self.lab.churn(10).unwrap();
+        let churn = self.lab.churn(/* per second */ 10).unwrap();
         std::thread::scope(|scope| {
             for family in Family::ALL {
                 scope.spawn(move || {
@@ -445,10 +445,10 @@ impl Rig {
     /// Returns the flows on br-ex that carry the agent's [`COOKIE`].
     pub fn our_flows(&self) -> Vec<String> {
         self.lab
-            .merged_flows("br-ex")
+            .normalised_flows("br-ex")
             .unwrap()
             .into_iter()
-            .filter(|flow| is_planned(flow))
+            .filter(|flow| has_agent_cookie(flow))
             .collect()
     }
 }
@@ -458,13 +458,13 @@ impl Rig {
 pub struct LockHolder(Child);
 
 impl LockHolder {
-    /// Requests the lock. `method` is either `lock` to queue for it or `steal` to take it
-    /// immediately.
-    pub fn start(rig: &Rig, method: &str) -> Self {
-        Self::for_lab(&rig.lab, method)
+    /// Takes the lock immediately, even if the agent holds it.
+    pub fn steal(rig: &Rig) -> Self {
+        Self::for_lab(&rig.lab, "steal")
     }
 
-    /// Like [`LockHolder::start`], but takes a bare lab.
+    /// Requests the lock. `method` is either `lock` to queue for it or `steal` to take it
+    /// immediately.
     pub fn for_lab(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")

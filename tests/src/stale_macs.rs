@@ -132,7 +132,7 @@ impl Stream {
     /// Returns how long after `fault_time` a newly started exchange first succeeded, or `None` if
     /// that took longer than `limit`.
     #[must_use]
-    pub fn outage(&self, fault_time: Instant, limit: Duration) -> Option<Duration> {
+    pub fn time_to_recover(&self, fault_time: Instant, limit: Duration) -> Option<Duration> {
         let end = wait_until(
             limit.saturating_sub(fault_time.elapsed()),
             "a stream to recover",
@@ -280,7 +280,7 @@ impl MovingHost {
     }
 
     /// Changes the host's MAC without announcing it, and returns each stream's
-    /// [outage](Stream::outage).
+    /// [outage](Stream::time_to_recover).
     ///
     /// # Errors
     /// If the lab fails.
@@ -292,7 +292,7 @@ impl MovingHost {
         Ok(self
             .streams
             .iter()
-            .map(|(_, stream)| stream.outage(fault_time, limit))
+            .map(|(_, stream)| stream.time_to_recover(fault_time, limit))
             .collect())
     }
 }
@@ -318,7 +318,7 @@ pub fn new_connection_outage(
     let warm_up_exchanges = 8;
     stream.wait_for_exchanges(warm_up_exchanges)?;
     host.set_mac(Mac([2, 0xaa, 0, 0, 0xff, number]))?;
-    let outage = stream.outage(Instant::now(), limit);
+    let outage = stream.time_to_recover(Instant::now(), limit);
     drop(stream);
     host.remove()?;
     Ok(outage)

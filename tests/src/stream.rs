@@ -76,7 +76,8 @@ pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> 
     let (stream_result, result) = with_background_task(stream, || {
         let sent_before = wait_for_total(MARGIN_FRAMES);
         let result = action();
-        // This margin may have been sent during the action, so wait for another one after it.
+        // The first wait also counts frames sent during the action. The second counts only
+        // frames sent after it.
         let sent_after = wait_for_total(sent_before + MARGIN_FRAMES);
         wait_for_total(sent_after + MARGIN_FRAMES);
         result

@@ -7,7 +7,7 @@ use std::process::Command;
 /// # Panics
 /// If the program cannot be started or exits with an error.
 pub fn run(program: &str, arguments: &[&str]) -> String {
-    stdout(Command::new(program).args(arguments))
+    run_checked(Command::new(program).args(arguments))
 }
 
 /// Runs a command and returns its stdout.
@@ -15,7 +15,7 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
 /// # Panics
 /// If the command cannot be started or exits with an error.
 #[track_caller]
-pub fn stdout(command: &mut Command) -> String {
+pub fn run_checked(command: &mut Command) -> String {
     match command.output() {
         Ok(output) if output.status.success() => {
             String::from_utf8_lossy(&output.stdout).into_owned()

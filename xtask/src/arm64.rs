@@ -21,6 +21,8 @@ use crate::{
 const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The linker and C compiler for arm64.
 const LINKER: &str = "aarch64-linux-gnu-gcc";
+/// The example program that runs the frame classifier.
+const CLASSIFIER_EXAMPLE: &str = "judge";
 /// The C library for arm64.
 const LIBC: &str = "/usr/aarch64-linux-gnu/lib/libc.so.6";
 /// The packages that provide the linker, the C library, and the standard library that matches
@@ -69,13 +71,17 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
             return Ok(());
         }
     };
-    trees::ARM64.ensure(workspace)?;
+    trees::ARM64_EMULATOR.ensure(workspace)?;
     let origin = &compiler.origin;
     let step = progress::step(format!("checking arm64-specific code with {origin}"));
     let mut check = cargo(workspace, &compiler, "check");
     exec::run_with_progress(check.arg("--package=neighsteer-datapath"), &step)?;
     let mut build = cargo(workspace, &compiler, "build");
-    build.args(["--package=neighsteer-common", "--example", "judge"]);
+    build.args([
+        "--package=neighsteer-common",
+        "--example",
+        CLASSIFIER_EXAMPLE,
+    ]);
     exec::run_with_progress(&mut build, &step)?;
     step.done();
     Ok(())

@@ -79,7 +79,8 @@ pub(crate) fn find() -> Vec<Compiler> {
 fn rustup_toolchains(output: &str) -> Vec<(String, PathBuf)> {
     let toolchain = |line: &str| {
         let name = line.split_whitespace().next()?;
-        let dir = Path::new(line.get(line.find('/')?..)?.trim());
+        let path_start = line.find('/')?;
+        let dir = Path::new(line.get(path_start..)?.trim());
         Some((format!("rustup's {name}"), dir.join("bin/rustc")))
     };
     let mut candidates: Vec<_> = output.lines().filter_map(toolchain).collect();

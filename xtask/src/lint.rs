@@ -167,8 +167,8 @@ fn check_docs(workspace: &Workspace) -> anyhow::Result<()> {
     exec::run(&mut cargo)
 }
 
-/// Checks the objects' stamp against the sources. `cargo xtask build-ebpf --check` also compares
-/// the bytes.
+/// Compares the eBPF sources with the checksums recorded when the objects were built.
+/// `cargo xtask build-ebpf --check` also rebuilds the objects and compares their bytes.
 fn check_objects(workspace: &Workspace) -> anyhow::Result<()> {
     let changed = build_ebpf::stale_reasons(workspace)?;
     ensure!(

@@ -27,8 +27,8 @@ pub(crate) struct Args {
     /// Also build packages and an image for arm64 nodes and DPUs
     #[arg(long)]
     arm64: bool,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its
-    /// programs from FOLDER. Repeatable
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. With FOLDER, use
+    /// the prebuilt binaries in that folder instead. This option can be repeated
     #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
     /// The repository that the image will be pushed to. The packaged chart uses it by default
@@ -65,13 +65,16 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
     let mut artifacts = plugin::write(workspace, &args.profile, &args.plugin_target)?;
     let with_lab = false;
-    let host_agent = package::build(workspace, &args.profile, with_lab)?;
-    check_version_output(workspace, &host_agent)?;
+    let native_agent = package::build(workspace, &args.profile, with_lab)?;
+    check_version_output(workspace, &native_agent)?;
     if !plugin::replaces_host_build(&args.plugin_target)? {
-        check_version_output(workspace, &host_agent.with_file_name("kubectl-neighsteer"))?;
+        check_version_output(
+            workspace,
+            &native_agent.with_file_name("kubectl-neighsteer"),
+        )?;
     }
 
-    let mut agents = vec![Agent::from_path(host_agent.clone())?];
+    let mut agents = vec![Agent::from_path(native_agent.clone())?];
     if args.arm64 {
         arm64::run(workspace, &arm64::Args { release: true })?;
         agents.push(Agent::from_arm64_build(workspace)?);
@@ -81,7 +84,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             workspace,
             &args.profile,
             agent,
-            &host_agent,
+            &native_agent,
             &Format::ALL,
         )?);
     }

@@ -49,7 +49,7 @@ pub const ANSWERED_SLOTS: usize = 8_192;
 /// Name of the [`Settings`] global. It includes [`VERSION`], so the lookup fails on an object built
 /// for a different ABI.
 pub const SETTINGS: &str = "SETTINGS_V5";
-const _: () = assert!(VERSION == 5, "the settings' name holds the version");
+const _: () = assert!(VERSION == 5, "update SETTINGS to match VERSION");
 /// Name of the program for tc ingress and egress.
 pub const TC_INGRESS: &str = "tc_ingress";
 /// Name of the program for XDP.
@@ -59,6 +59,7 @@ pub const XDP_INGRESS: &str = "xdp_ingress";
 /// object loaded directly with bpftool or tc may serve several interfaces.
 pub const COUNTERS_MAX_ENTRIES: usize = 512;
 /// The maximum number of keys in `COUNTERS` that one interface can have in each direction.
+/// `Kind::NotNeighbour` is never counted.
 pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
 /// Capacity of `CHECKS`, in pairs of interface and direction.
 pub const CHECKS_MAX_ENTRIES: usize = 64;
@@ -460,8 +461,8 @@ pub struct EventBudget {
     pub lost: u32,
 }
 
-/// The read-only settings of a loaded eBPF program. All zero means no policy, no `skb->mark`,
-/// ingress, and failed checks counted.
+/// The read-only settings of a loaded eBPF program. If all fields are zero, the program has no
+/// policy, leaves `skb->mark` alone, records frames as ingress and counts failed checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Settings {

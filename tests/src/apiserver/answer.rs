@@ -23,12 +23,12 @@ const DEFAULT_WATCH_TIMEOUT_SECS: u64 = 1800;
 
 /// Serves a client until it disconnects, or until the test cuts all connections.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: &Shared) {
-    let epoch = shared.state().epoch;
+    let disconnects_at_start = shared.state().forced_disconnects;
     let _guard = CounterGuard::new(shared, |state| &mut state.connections);
     let mut changes = shared.changes.subscribe();
-    // Completes when `ApiServer::drop_connections` advances the epoch.
+    // Completes when the test calls `ApiServer::drop_connections`.
     let connections_dropped = async {
-        while shared.state().epoch == epoch {
+        while shared.state().forced_disconnects == disconnects_at_start {
             if changes.changed().await.is_err() {
                 break;
             }

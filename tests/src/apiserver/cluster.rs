@@ -26,14 +26,14 @@ pub struct Cluster {
     exec_handler: Arc<ExecHandler>,
     /// Handles port-forward requests. Called with the pod name, port and request, and may block.
     /// Returning `None` simulates a closed port.
-    pub ports: Arc<PortForwardHandler>,
+    pub port_forward_handler: Arc<PortForwardHandler>,
     /// The user's RBAC permissions. `None` allows everything.
-    pub rights: Option<Vec<Right>>,
+    pub permissions: Option<Vec<Permission>>,
 }
 
 /// An RBAC permission to use one verb on one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Right {
+pub struct Permission {
     /// The namespace, or `None` for a cluster-wide permission.
     pub namespace: Option<String>,
     /// The API verb, e.g. `list`.
@@ -55,8 +55,8 @@ impl Cluster {
         Self {
             objects: BTreeMap::new(),
             exec_handler: Arc::new(exec_handler),
-            ports: Arc::new(|_, _, _| None),
-            rights: None,
+            port_forward_handler: Arc::new(|_, _, _| None),
+            permissions: None,
         }
     }
 
@@ -135,7 +135,7 @@ impl Cluster {
         };
         match resource_path {
             ["pods", pod, "portforward"] => {
-                let forward_handler = Arc::clone(&self.ports);
+                let forward_handler = Arc::clone(&self.port_forward_handler);
                 let pod = (*pod).to_owned();
                 let port = query_values("ports")
                     .concat()
@@ -188,13 +188,14 @@ impl Cluster {
     }
 
     fn allows(&self, namespace: Option<&str>, verb: &str, resource: &str) -> bool {
-        let grants = |right: &Right| {
-            let is_in_scope = right.namespace.is_none() || right.namespace.as_deref() == namespace;
-            is_in_scope && right.verb == verb && right.resource == resource
+        let grants = |permission: &Permission| {
+            let is_in_scope =
+                permission.namespace.is_none() || permission.namespace.as_deref() == namespace;
+            is_in_scope && permission.verb == verb && permission.resource == resource
         };
-        self.rights
+        self.permissions
             .as_ref()
-            .is_none_or(|rights| rights.iter().any(grants))
+            .is_none_or(|permissions| permissions.iter().any(grants))
     }
 
     /// Returns one page of a list. `selector` supports only `KEY=VALUE` terms.

@@ -28,7 +28,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-pub use cluster::{Cluster, Right};
+pub use cluster::{Cluster, Permission};
 pub use exec::Exec;
 pub use state::{Fault, RecordedRequest, Verb};
 use state::{Shared, State};
@@ -131,8 +131,8 @@ impl ApiServer {
 
     /// Drops all open connections.
     pub fn drop_connections(&self) {
-        // Each connection closes when it sees a new epoch.
-        self.update_state(|state| state.epoch += 1);
+        // Each connection closes when it sees this count change.
+        self.update_state(|state| state.forced_disconnects += 1);
     }
 
     /// Creates or updates an object, keyed by its `metadata.name`.

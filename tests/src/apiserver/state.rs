@@ -69,7 +69,7 @@ pub(super) struct State {
     pub(super) cluster: Option<Arc<Cluster>>,
     pub(super) faults: Vec<(&'static str, Verb, Fault)>,
     /// Incremented to cut all open connections.
-    pub(super) epoch: u64,
+    pub(super) forced_disconnects: u64,
     /// The number of open connections.
     pub(super) connections: usize,
     /// The number of active watches.

@@ -10,9 +10,8 @@ use serde::Serialize;
 
 use crate::control_plane;
 use crate::frames::{
-    self, arp,
+    self, arp, broadcast_arp_request,
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
-    who_has,
 };
 use crate::lab::{
     BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
@@ -20,8 +19,8 @@ use crate::lab::{
 };
 use crate::stale_macs;
 
-/// Number of frames sent to measure the cost of new neighbours. This is enough to register a CPU
-/// tick with or without steering.
+/// Number of frames sent to measure the cost of new neighbours. This is enough to use a measurable
+/// amount of CPU time with or without steering.
 pub const FRAMES: u8 = 50;
 /// Interval between frames. At 100 UDNs, this leaves ovn-controller time to write all rows for a
 /// fanned-out frame.
@@ -79,7 +78,7 @@ fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<TraceSummary> {
     Ok(TraceSummary {
         lookups: trace.lookups,
         over_limit: trace.over_limit,
-        routers_that_learn: trace.learned,
+        routers_that_learn: trace.routers_that_learn,
     })
 }
 
@@ -105,9 +104,9 @@ pub(crate) fn trace_advertisement(lab: &Lab, addresses: &Addresses) -> Result<Tr
 }
 
 /// Counts the replies to one broadcast ARP request for the node's address.
-pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
+pub(crate) fn count_replies_to_arp_request(lab: &Lab) -> Result<usize> {
     let capture = lab.capture_outside()?;
-    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    let request = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     lab.send_from_outside(&[request], Duration::ZERO)?;
     let is_reply = |frame: &[u8]| {
         // ARP (EtherType at 12), operation reply (at 20), sender address (at 28).
@@ -266,7 +265,7 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
 /// Measures the first ping from a network's pod to an unresolved host.
 pub(crate) fn first_ping(lab: &Lab, network: Network, host: IpAddr) -> Result<Option<Duration>> {
     wait_until_idle(lab)?;
-    control_plane::wait_for_refill();
+    control_plane::wait_for_meter_refill();
     lab.add_external_host(host)?;
     lab.ping(network, host, PING_TIMEOUT)
 }

@@ -8,7 +8,7 @@ mod agent;
 mod measure;
 mod progress;
 mod report;
-pub mod together;
+pub mod simultaneous;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -58,9 +58,9 @@ pub fn run(
     let last_udn = Network(udns);
     let lab = Lab::builder()
         .udns(udns)
-        // Pods for the simultaneous connections (the `together` module), and on the last UDN.
+        // Pods for the simultaneous connections, and on the last UDN.
         .pods_on_networks(
-            together::networks(udns)
+            simultaneous::networks(udns)
                 .map(|network| network.0)
                 .chain([udns]),
         )
@@ -124,7 +124,7 @@ fn measure_phase(
     progress.step(format_args!("{name}: tracing a frame of each kind"));
     let arp_reply = trace_arp_reply(lab, &addresses)?;
     let advertisement = measure::trace_advertisement(lab, &addresses)?;
-    let replies_to_who_has = measure::replies_to_who_has(lab)?;
+    let replies_to_who_has = measure::count_replies_to_arp_request(lab)?;
 
     progress.step(format_args!("{name}: sending frames from new neighbours"));
     let mut neighbours = measure_new_neighbours(lab, &addresses)?;
@@ -136,8 +136,8 @@ fn measure_phase(
     lab.clear_mac_bindings()?;
 
     progress.step(format_args!("{name}: simultaneous connections"));
-    together::prepare(lab)?;
-    let simultaneous_connections = together::measure(lab, &addresses.simultaneous_targets())?;
+    simultaneous::prepare(lab)?;
+    let simultaneous_connections = simultaneous::measure(lab, &addresses.simultaneous_targets())?;
 
     progress.step(format_args!("{name}: a host silently changes its MAC"));
     let outage = measure::stale_mac_outage(lab, &addresses)?;
@@ -156,7 +156,7 @@ fn measure_phase(
         neighbours_known: neighbours.known,
         routers_with_binding: neighbours.routers,
         replies_to_who_has,
-        together: simultaneous_connections,
+        simultaneous: simultaneous_connections,
         stale_mac_seconds: outage.map(|time| time.as_secs_f64()),
         ping_ipv4: ping(addresses.host_ipv4.into())?,
         ping_ipv6: ping(addresses.host_ipv6.into())?,

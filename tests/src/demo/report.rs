@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 
 use super::measure::{FRAMES, TraceSummary};
-use super::together::{self, CONNECTIONS_PER_POD, SimultaneousConnections};
+use super::simultaneous::{self, CONNECTIONS_PER_POD, SimultaneousConnections};
 use crate::lab::Versions;
 
 /// Maximum number of flow table lookups (resubmits) that Open vSwitch performs for one frame.
@@ -36,7 +36,8 @@ pub struct PhaseResults {
     /// Replies to one broadcast request for the node's address.
     pub replies_to_who_has: usize,
     /// Results for simultaneous connections.
-    pub together: SimultaneousConnections,
+    #[serde(rename = "together")]
+    pub simultaneous: SimultaneousConnections,
     /// Time until new connections succeed after a host silently changes its MAC, or `None` if it
     /// exceeds 10 s.
     pub stale_mac_seconds: Option<f64>,
@@ -55,7 +56,7 @@ pub struct Report {
     pub versions: Versions,
     /// The OVN-Kubernetes release that the lab's bridge was modelled on.
     pub ovnkube: String,
-    /// Results with the fan-out flows.
+    /// Results without the agent, when the legacy flows fan each frame out to every router.
     pub legacy: PhaseResults,
     /// Results with steering and mirroring.
     pub steered: PhaseResults,
@@ -113,8 +114,8 @@ impl Report {
             "with the agent, a stale MAC does not heal".to_owned(),
         );
 
-        let retried = steered.together.retried;
-        let legacy_retried = self.legacy.together.retried;
+        let retried = steered.simultaneous.retried;
+        let legacy_retried = self.legacy.simultaneous.retried;
         check(
             retried <= legacy_retried,
             format!(
@@ -137,19 +138,19 @@ impl Report {
             return "This run does not show all the expected improvements.".to_owned();
         }
         let legacy_trace = self.legacy.arp_reply;
-        let steered_lookups = format_thousands(self.steered.arp_reply.lookups);
+        let steered_resubmits = format_thousands(self.steered.arp_reply.lookups);
         let routers = usize::from(self.udns) + 1;
         let cut_off = routers.saturating_sub(legacy_trace.routers_that_learn);
         if cut_off > 0 && legacy_trace.over_limit {
             format!(
                 "Without the agent, {cut_off} of {routers} networks never get an ARP reply; \
                  with it, no network is cut off, \
-                 and a reply takes {steered_lookups} resubmits instead of more than {}.",
+                 and a reply takes {steered_resubmits} resubmits instead of more than {}.",
                 format_thousands(RESUBMIT_LIMIT)
             )
         } else {
             format!(
-                "With the agent, an ARP reply takes {steered_lookups} resubmits instead of {}, \
+                "With the agent, an ARP reply takes {steered_resubmits} resubmits instead of {}, \
                  and adding networks no longer pushes it towards the limit of {}.",
                 format_thousands(legacy_trace.lookups),
                 format_thousands(RESUBMIT_LIMIT)
@@ -162,7 +163,7 @@ impl Report {
         let row = |label: &str, cell: &dyn Fn(&PhaseResults) -> String| {
             [label.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
-        let format_lookups = |trace: TraceSummary| {
+        let format_resubmits = |trace: TraceSummary| {
             if trace.over_limit {
                 format!("more than {} (limit hit)", format_thousands(RESUBMIT_LIMIT))
             } else {
@@ -170,13 +171,13 @@ impl Report {
             }
         };
         let routers = usize::from(self.udns) + 1;
-        let pods = together::networks(self.udns).count();
+        let pods = simultaneous::networks(self.udns).count();
         vec![
             row("OVS resubmits, unicast ARP reply", &|phase| {
-                format_lookups(phase.arp_reply)
+                format_resubmits(phase.arp_reply)
             }),
             row("OVS resubmits, unicast NA", &|phase| {
-                format_lookups(phase.advertisement)
+                format_resubmits(phase.advertisement)
             }),
             row("copies of one ARP reply that OVN must process", &|phase| {
                 phase.arp_reply.routers_that_learn.to_string()
@@ -210,16 +211,16 @@ impl Report {
                 &|phase| {
                     format!(
                         "{} of {}",
-                        phase.together.retried, phase.together.connections
+                        phase.simultaneous.retried, phase.simultaneous.connections
                     )
                 },
             ),
             row("  median response time", &|phase| {
-                format_latency(phase.together.median_ms)
+                format_latency(phase.simultaneous.median_ms)
             }),
             row(
                 "  ARP requests on the wire, for 3 new neighbours",
-                &|phase| phase.together.requests.to_string(),
+                &|phase| phase.simultaneous.requests.to_string(),
             ),
             row(
                 "outage after a host silently changes its MAC",
@@ -328,7 +329,7 @@ mod tests {
             routers_with_binding: 101,
             replies_to_who_has: 2,
             stale_mac_seconds: Some(2.0),
-            together: SimultaneousConnections {
+            simultaneous: SimultaneousConnections {
                 connections: 42,
                 retried: 0,
                 median_ms: Some(20.0),
@@ -370,9 +371,9 @@ mod tests {
     #[test]
     fn retries_above_baseline_are_reported() {
         let mut report = report(steered(Some(14.0)));
-        report.steered.together.retried = 1;
+        report.steered.simultaneous.retried = 1;
         assert_eq!(report.unmet_expectations().len(), 1);
-        report.legacy.together.retried = 1;
+        report.legacy.simultaneous.retried = 1;
         assert_eq!(report.unmet_expectations().len(), 0);
     }
 

@@ -37,7 +37,7 @@ pub fn arp_reply(from_mac: Mac, from_ip: Ipv4Addr, to_mac: Mac, to_ip: Ipv4Addr)
 
 /// Builds a broadcast ARP request for `target_ip`.
 #[must_use]
-pub fn who_has(from_mac: Mac, from_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Vec<u8> {
+pub fn broadcast_arp_request(from_mac: Mac, from_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Vec<u8> {
     Arp::request(from_mac, from_ip, target_ip)
         .frame(BROADCAST)
         .to_bytes()

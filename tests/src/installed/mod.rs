@@ -37,7 +37,7 @@ const STEPS: u64 = 11;
 const STEERING_SETTINGS: &str =
     "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
-/// Installs and tests `former.deb`, `new.deb`, `new.rpm` and `new.oci.tar` from `root/packages`.
+/// Installs and tests `older.deb`, `new.deb`, `new.rpm` and `new.oci.tar` from `root/packages`.
 ///
 /// # Errors
 /// If a step or a check fails.
@@ -46,7 +46,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.step("booting Debian with systemd on a lab node");
     // Disable the simulated OVN-Kubernetes flow manager, since replacing the flows would reset the
     // counters that this test reads.
-    let lab = Lab::builder().manager(false).udns(2).start()?;
+    let lab = Lab::builder().run_manager(false).udns(2).start()?;
     let initial_bridge = lab.bridge_state()?;
     let variables = "NEIGHSTEER_OVN_NB=unix:/run/openvswitch/nb.sock\n\
                      NEIGHSTEER_OVN_SB=unix:/run/openvswitch/sb.sock\n";
@@ -120,7 +120,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let host_capture = lab.capture(lab.node_netns(), BRIDGE)?;
     let (sent, result) = during_stream(&lab, &reply, || {
         progress.step("rolling back and upgrading while sending 1,000 frames per second");
-        service.install("former.deb")?;
+        service.install("older.deb")?;
         service.wait_for_steering()?;
         service.install("new.deb")?;
         service.wait_for_steering()?;
@@ -188,7 +188,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.end();
     println!(
         "package: none of the {} frames was lost, \
-         and the {sent} sent before its removal were each counted once",
+         and the {sent} sent before the package was removed were each counted once",
         sent + sent_during_removal
     );
     println!("image: each of the {sent_to_image} frames was counted once");

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::demo::Progress;
 
-/// A running cluster. Dropping it stops its processes; call [`ResourceRecord::remove`] to clean up
+/// A running cluster. Dropping it stops its processes; call [`ResourceRecord::tear_down_cluster`] to clean up
 /// the remaining resources.
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,

@@ -31,8 +31,10 @@ enum ClusterCommand {
     Test {
         #[command(flatten)]
         spec: ClusterSpec,
+        /// Stop at the first step that fails, and leave the cluster up
         #[arg(long)]
         keep: bool,
+        /// The number of a step to run. Repeatable
         #[arg(long)]
         step: Vec<usize>,
     },
@@ -53,7 +55,7 @@ impl Options {
             ClusterCommand::Test { spec, keep, step } => test(folder, spec, step, *keep),
             ClusterCommand::Shell { command } => shell(folder, command),
             ClusterCommand::Down => {
-                ResourceRecord::remove(folder).map(|()| eprintln!("the cluster is down"))
+                ResourceRecord::tear_down_cluster(folder).map(|()| eprintln!("the cluster is down"))
             }
         };
         match result {
@@ -70,7 +72,7 @@ impl Options {
 fn start(folder: &Path, spec: &ClusterSpec, progress: &mut Progress) -> Result<Cluster> {
     ResourceRecord::ensure_no_cluster(folder)?;
     Cluster::start(folder, spec, progress).inspect_err(|_| {
-        if let Err(error) = ResourceRecord::remove(folder) {
+        if let Err(error) = ResourceRecord::tear_down_cluster(folder) {
             eprintln!("warning: {error:#}");
         }
     })
@@ -109,7 +111,7 @@ fn test(folder: &Path, spec: &ClusterSpec, step_numbers: &[usize], keep: bool) -
         return leave_up(cluster).and(result);
     }
     drop(cluster);
-    ResourceRecord::remove(folder)?;
+    ResourceRecord::tear_down_cluster(folder)?;
     before.ensure_unchanged()?;
     println!("ok      this machine has the same kernel settings and folders as before");
     result
@@ -117,9 +119,12 @@ fn test(folder: &Path, spec: &ClusterSpec, step_numbers: &[usize], keep: bool) -
 
 /// Replaces this process with a shell or command configured for the cluster. Only returns on error.
 fn shell(folder: &Path, argv: &[OsString]) -> Result<()> {
-    let user = User::new(folder, ResourceRecord::read(folder)?.control()?);
+    let user = User::new(
+        folder,
+        ResourceRecord::read(folder)?.control_plane_namespace()?,
+    );
     let default = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let (program, arguments) = argv.split_first().unwrap_or((&default, &[]));
     let error = user.command(program).args(arguments).exec();
-    Err(anyhow!(error).context("cannot run nsenter"))
+    Err(anyhow!(error).context("cannot run nsenter to enter the cluster's namespace"))
 }

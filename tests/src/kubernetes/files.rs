@@ -85,7 +85,7 @@ pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
 
     let mut hosts = "127.0.0.1 localhost control\n".to_owned();
     for node in nodes {
-        writeln!(hosts, "{} {}", node.management, node.name)?;
+        writeln!(hosts, "{} {}", node.management_ip, node.name)?;
     }
     write("hosts", WORLD_READABLE, &hosts)?;
     write(

@@ -55,7 +55,7 @@ impl Switches {
         for Node {
             name,
             lab,
-            management,
+            management_ip,
             ..
         } in nodes
         {
@@ -65,7 +65,7 @@ impl Switches {
             // By default, new interfaces on a lab node ignore all ARP requests.
             node.sysctl("net/ipv4/conf/mgmt0/arp_ignore", "1")?;
             node.ip(&format!(
-                "addr add {management}/24 dev mgmt0\n\
+                "addr add {management_ip}/24 dev mgmt0\n\
                  route add {API_SERVER} via {CONTROL_IP}\n"
             ))?;
         }

@@ -18,7 +18,7 @@ pub(super) struct Node {
     pub(super) lab: Lab,
     pub(super) addresses: Addresses,
     /// The address at which the API server reaches the node's kubelet.
-    pub(super) management: Ipv4Addr,
+    pub(super) management_ip: Ipv4Addr,
     /// PID of a process in the node's mount namespace. Set once the machine has started.
     pub(super) machine_pid: u32,
 }
@@ -43,7 +43,7 @@ impl Node {
             name: format!("node{number}"),
             lab,
             addresses,
-            management: Ipv4Addr::new(192, 0, 2, 10 + number),
+            management_ip: Ipv4Addr::new(192, 0, 2, 10 + number),
             machine_pid: 0,
         })
     }
@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// Lists everything that an agent could leave on the node, one line per item.
-    pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
+    pub(super) fn state_snapshot(&self) -> Result<BTreeSet<String>> {
         // Open vSwitch and OVN: flows, port flags, static FDB entries, meters and static bindings.
         let lab = &self.lab;
         let mut lines: BTreeSet<_> = lab.flows(BRIDGE)?.into_iter().collect();

@@ -76,7 +76,7 @@ impl ResourceRecord {
         self.write()
     }
 
-    pub(super) fn control(&self) -> Result<Namespace> {
+    pub(super) fn control_plane_namespace(&self) -> Result<Namespace> {
         let namespace = self.control.as_deref().map(Namespace::named);
         namespace
             .filter(|namespace| namespace.path().exists())
@@ -87,7 +87,7 @@ impl ResourceRecord {
     }
 
     /// Stops the recorded labs, removes their cgroups, and finally deletes the record.
-    pub(super) fn remove(folder: &Path) -> Result<()> {
+    pub(super) fn tear_down_cluster(folder: &Path) -> Result<()> {
         let record = Self::read(folder)?;
         remove_labs(|lab| record.labs.contains(&lab.id))?;
         for group in &record.cgroups {

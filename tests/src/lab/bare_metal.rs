@@ -9,7 +9,7 @@ use super::{
     Lab,
     error::Result,
     flows::FlowSet,
-    layouts::MEMBERS,
+    layouts::BOND_MEMBERS,
     namespace::{Namespace, veth},
     network::{BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE},
 };
@@ -17,11 +17,11 @@ use super::{
 /// The host's own VLANs on the bond.
 pub const HOST_VLANS: [u8; 2] = [30, 31];
 /// The name of the second NIC, which is on the node's subnet.
-pub const SECOND_CARD: &str = "card1";
+pub const SECOND_NIC: &str = "card1";
 /// The second NIC's IPv4 address.
-pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
+pub const SECOND_NIC_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
 /// The second NIC's MAC.
-pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
+pub const SECOND_NIC_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
 
 // The host numbers of the node and the external host on each VLAN.
 const NODE_HOST: u8 = 1;
@@ -45,7 +45,7 @@ impl Lab {
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
         let bond = self.uplink();
         let switch = self.switch_netns();
-        let [first_member, second_member] = MEMBERS;
+        let [first_member, second_member] = BOND_MEMBERS;
 
         // Move the old uplink to a simulated physical switch, which frees its name for the bond.
         switch.create()?;
@@ -59,9 +59,9 @@ impl Lab {
             "link add switch up type bridge\n\
              link set {bond} address 02:00:00:00:5e:01 master switch up\n"
         ))?;
-        for card in [first_member, second_member, SECOND_CARD] {
-            self.node.ip(&veth(card, card, &switch))?;
-            switch.ip(&format!("link set {card} master switch up\n"))?;
+        for nic in [first_member, second_member, SECOND_NIC] {
+            self.node.ip(&veth(nic, nic, &switch))?;
+            switch.ip(&format!("link set {nic} master switch up\n"))?;
         }
 
         self.node.ip(&format!(
@@ -70,15 +70,15 @@ impl Lab {
              link set {second_member} down\n\
              link set {first_member} master {bond}\n\
              link set {second_member} master {bond}\n\
-             link set {SECOND_CARD} address {SECOND_CARD_MAC}\n\
-             addr add {SECOND_CARD_IPV4}/16 dev {SECOND_CARD} metric 200\n"
+             link set {SECOND_NIC} address {SECOND_NIC_MAC}\n\
+             addr add {SECOND_NIC_IPV4}/16 dev {SECOND_NIC} metric 200\n"
         ))?;
         // `arp_ignore=1` answers only for the addresses of the receiving interface, and
         // `rp_filter=2` accepts any source that is reachable through some interface.
         for (key, value) in [
             (format!("ipv6/conf/{bond}/disable_ipv6"), "0"),
-            (format!("ipv4/conf/{SECOND_CARD}/arp_ignore"), "1"),
-            (format!("ipv4/conf/{SECOND_CARD}/rp_filter"), "2"),
+            (format!("ipv4/conf/{SECOND_NIC}/arp_ignore"), "1"),
+            (format!("ipv4/conf/{SECOND_NIC}/rp_filter"), "2"),
         ] {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
@@ -107,7 +107,7 @@ impl Lab {
         self.set_flows(flows)
     }
 
-    /// Simulates plugging or unplugging one of the Linux bond's [`MEMBERS`].
+    /// Simulates plugging or unplugging one of the Linux bond's [`BOND_MEMBERS`].
     ///
     /// # Errors
     /// If there is no such member.

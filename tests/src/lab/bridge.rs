@@ -11,7 +11,7 @@ use super::command::{run, run_with_input};
 use super::daemon::Daemon;
 use super::error::{LabError, Result};
 use super::flows::{BridgePorts, FlowSet, render};
-use super::layouts::{MEMBERS, UPLINK_PATCH};
+use super::layouts::{BOND_MEMBERS, UPLINK_PATCH};
 use super::manager::REPLACE_FLOWS;
 use super::network::{BRIDGE, BRIDGE_MAC, Network};
 use super::release::Release;
@@ -33,7 +33,7 @@ impl Lab {
     /// lab's manager then reapplies them every 15 seconds, like `ovnkube-node`.
     ///
     /// [`FlowSet::Base`] does not touch the UDN patch ports or the static FDB entry, while the
-    /// other sets add the entry. [`FlowSet::Steering`] and the legacy flows of [`Release::Master`]
+    /// other sets add the entry. [`FlowSet::Steering`] and the fan-out flows of [`Release::Master`]
     /// also set no-flood. This method never clears that flag.
     ///
     /// # Errors
@@ -56,8 +56,7 @@ impl Lab {
         } else {
             no_flood_patches.clear();
         }
-        // The `manage_*` methods set the state that the lab's manager keeps reapplying.
-        self.manage_no_flood(no_flood_patches.iter().map(|(_, number)| *number))?;
+        self.persist_no_flood_ports(no_flood_patches.iter().map(|(_, number)| *number))?;
         if uses_no_flood {
             // Skip ports that already have the flag. Spawning a process per port would take many
             // seconds on a large node.
@@ -71,7 +70,7 @@ impl Lab {
         if set != FlowSet::Base {
             self.add_static_fdb_entry()?;
         }
-        self.manage_flows(&(render(set, &ports) + extra_flows))
+        self.replace_and_persist_flows(&(render(set, &ports) + extra_flows))
     }
 
     /// Simulates an ovnkube upgrade or rollback and installs [`FlowSet::Legacy`]. As on a real
@@ -102,7 +101,7 @@ impl Lab {
     /// # Errors
     /// If the bridge does not respond.
     pub fn clear_no_flood(&self) -> Result<()> {
-        self.manage_no_flood([])?;
+        self.persist_no_flood_ports([])?;
         for port in self.no_flood_ports()? {
             self.set_port_no_flood(self.ofport(&port)?, /* no_flood */ false)?;
         }
@@ -130,7 +129,7 @@ impl Lab {
                 .ok_or_else(|| LabError::Other(format!("no port {name} on the lab's bridges")))
         };
         // In layouts with a bond, one of these ports takes the place of the plain uplink.
-        let bond_port = [UPLINK_PATCH, MEMBERS[1]]
+        let bond_port = [UPLINK_PATCH, BOND_MEMBERS[1]]
             .into_iter()
             .find(|name| ports.contains_key(*name));
         let uplink_name = bond_port.map_or_else(|| self.uplink(), str::to_owned);
@@ -172,7 +171,7 @@ impl Lab {
     ///
     /// # Errors
     /// If the bridge does not respond.
-    pub fn merged_flows(&self, bridge: &str) -> Result<Vec<String>> {
+    pub fn normalised_flows(&self, bridge: &str) -> Result<Vec<String>> {
         let flows = self.flows(bridge)?;
         Ok(flows
             .iter()

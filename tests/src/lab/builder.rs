@@ -117,7 +117,7 @@ impl Builder {
     /// call every 15 s, like `ovnkube-node`. Enabled by default. Disable it in tests that count
     /// writes or inspect flows that no agent restores.
     #[must_use]
-    pub fn manager(mut self, manager: bool) -> Self {
+    pub fn run_manager(mut self, manager: bool) -> Self {
         self.manager = manager;
         self
     }
@@ -138,8 +138,8 @@ impl Builder {
         self
     }
 
-    /// Sets whether the fan-out's ports are shuffled rather than sorted by network ID. Enabled by
-    /// default.
+    /// Sets whether the flow that copies frames to every router lists their ports in random order,
+    /// rather than by network ID. Enabled by default.
     #[must_use]
     pub fn shuffle(mut self, shuffle: bool) -> Self {
         self.shuffle = shuffle;

@@ -53,7 +53,8 @@ pub struct State {
     /// The gateway VLAN.
     #[serde(default)]
     pub vlan: Option<u16>,
-    /// The seed used to shuffle the fan-out, or `None` to sort it by network ID.
+    /// The seed that shuffles the order in which the bridge's flows copy a frame to the routers, or
+    /// `None` to order them by network ID.
     #[serde(default)]
     pub shuffle: Option<u64>,
 }

@@ -148,6 +148,12 @@ impl LabError {
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
+/// Returns whether this process was interrupted, for example by SIGINT or SIGTERM.
+#[must_use]
+pub fn is_interrupted() -> bool {
+    INTERRUPTED.load(Ordering::Relaxed)
+}
+
 /// Makes every wait in this process fail with [`LabError::Interrupted`], so that labs are dropped
 /// and cleaned up.
 pub fn interrupt() {

@@ -128,7 +128,10 @@ pub fn remove_labs(mut predicate: impl FnMut(&State) -> bool) -> Result<Vec<Stri
             shuffle: None,
         });
         if predicate(&state) {
-            result = result.and(directory.remove());
+            let removal = directory.remove();
+            if result.is_ok() {
+                result = removal;
+            }
             removed.push(state.id);
         }
     }

@@ -18,7 +18,7 @@ use super::network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PH
 /// The bond created by [`Lab::bond_uplink`].
 pub const BOND: &str = "bond0";
 /// The bond's members. The first is initially active.
-pub const MEMBERS: [&str; 2] = ["member0", "member1"];
+pub const BOND_MEMBERS: [&str; 2] = ["member0", "member1"];
 /// The patch port from the external bridge to the bridge that holds the bond.
 pub const UPLINK_PATCH: &str = "patch-ex-to-phy";
 /// The bridge created by [`Lab::add_egress_gateway_bridge`].
@@ -65,7 +65,7 @@ impl Lab {
             "{} -- add-port br-switch {old_uplink} {vlan_option}",
             add_bridge_args("br-switch")
         );
-        for member in MEMBERS {
+        for member in BOND_MEMBERS {
             // The `-sw` end of each veth pair plugs into the simulated switch.
             let veth_commands = veth(member, &format!("{member}-sw"), &self.node);
             self.node
@@ -89,13 +89,13 @@ impl Lab {
         vsctl_args += &format!(
             " -- add-bond {bond_bridge} {BOND} {} bond_mode=balance-slb \
              -- set bridge {BRIDGE} external_ids:bridge-uplink={uplink}",
-            MEMBERS.join(" ")
+            BOND_MEMBERS.join(" ")
         );
         self.vsctl(vsctl_args.split_whitespace())?;
         wait_until(TIMEOUT, "the first member to be active", || {
             self.appctl(
                 Daemon::Vswitchd,
-                &["bond/set-active-member", BOND, MEMBERS[0]],
+                &["bond/set-active-member", BOND, BOND_MEMBERS[0]],
             )
         })?;
         self.set_flows(flows)

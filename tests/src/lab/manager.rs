@@ -45,10 +45,10 @@ const INTERVAL_SECS: &str = "15";
 ///
 /// Every interval it takes the lock, reinstalls `FLOWS_FILE` if that exists, and sets no-flood
 /// again on the ports in `NO_FLOOD_FILE` that have lost it.
-const SCRIPT: &str = r#"interval=$1 lock=$2 flows=$3 flags=$4 ofctl=$5 bridge=$6
+const SCRIPT: &str = r#"interval=$1 lock=$2 flows=$3 no_flood_file=$4 ofctl=$5 bridge=$6
 shift 6
-restore_flags() {
-    [ -s "$flags" ] && read -r wanted <"$flags" || return
+restore_no_flood() {
+    [ -s "$no_flood_file" ] && read -r wanted <"$no_flood_file" || return
     "$ofctl" --timeout=60 dump-ports-desc "$bridge" | while read -r line; do
         case $line in
         *"): addr:"*) port=${line%%"("*} ;;
@@ -58,7 +58,7 @@ restore_flags() {
     done
 }
 while sleep "$interval"; do
-    { flock 9 && [ -e "$flows" ] && "$ofctl" --timeout=60 "$@" "$bridge" "$flows" && restore_flags; } 9>"$lock"
+    { flock 9 && [ -e "$flows" ] && "$ofctl" --timeout=60 "$@" "$bridge" "$flows" && restore_no_flood; } 9>"$lock"
 done"#;
 
 impl Lab {
@@ -77,7 +77,7 @@ impl Lab {
     }
 
     /// Replaces all flows on the bridge and saves them for the manager to reapply.
-    pub(super) fn manage_flows(&self, flows: &str) -> Result<()> {
+    pub(super) fn replace_and_persist_flows(&self, flows: &str) -> Result<()> {
         let _lock = lock(self.directory())?;
         let file = self.directory().join(FLOWS_FILE);
         fs::write(&file, flows).map_err(LabError::io("write", file.display()))?;
@@ -98,7 +98,10 @@ impl Lab {
     }
 
     /// Configures the manager to restore no-flood on `ports` after every flow replacement.
-    pub(super) fn manage_no_flood(&self, ports: impl IntoIterator<Item = u32>) -> Result<()> {
+    pub(super) fn persist_no_flood_ports(
+        &self,
+        ports: impl IntoIterator<Item = u32>,
+    ) -> Result<()> {
         let _lock = lock(self.directory())?;
         let mut line = ports
             .into_iter()
@@ -115,11 +118,19 @@ impl Lab {
     /// Renders a full ovnkube flow table in `ovs-ofctl` syntax, one flow per line.
     ///
     /// This extends [`FlowSet::Legacy`] with service, egress IP, hairpin and encapsulation flows
-    /// (priorities 9 to 700, tables 0 to 7). Services are added until the total reaches `at_least`.
+    /// (priorities 9 to 700, tables 0 to 7).
     ///
     /// # Errors
     /// If a port is missing.
-    pub fn manager_flows(&self, at_least: usize) -> Result<String> {
+    pub fn manager_flows(&self) -> Result<String> {
+        self.manager_flows_padded_to(0)
+    }
+
+    /// Like `manager_flows`, but adds services until the number of flows reaches `at_least`.
+    ///
+    /// # Errors
+    /// If a port is missing.
+    pub fn manager_flows_padded_to(&self, at_least: usize) -> Result<String> {
         let ports = self.bridge_ports()?;
         let mut flows = render(FlowSet::Legacy, &ports);
         add_feature_flows(&mut flows, &ports);
@@ -135,7 +146,7 @@ impl Lab {
     ///
     /// # Errors
     /// If Open vSwitch rejects the flows.
-    pub fn manager(&self, flows: String, interval: Duration) -> Result<Manager> {
+    pub fn spawn_manager(&self, flows: String, interval: Duration) -> Result<Manager> {
         self.pause_manager()?;
         self.replace_flows(&flows)?;
         let replace = self.replacer();

@@ -99,7 +99,7 @@ impl Lab {
         let fdb_add = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
         self.appctl(Daemon::Vswitchd, &fdb_add)?;
         let flows = render(FlowSet::Legacy, &self.bridge_ports()?);
-        self.manage_flows(&to.substitute(&flows))?;
+        self.replace_and_persist_flows(&to.substitute(&flows))?;
         self.sync()
     }
 

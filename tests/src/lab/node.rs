@@ -56,7 +56,7 @@ impl Lab {
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
             if with_copp_meters {
-                northbound::add_policy(northbound)?;
+                northbound::add_copp_policy(northbound)?;
             }
             northbound::add_networks(northbound, &networks, &options)
         })?;
@@ -122,7 +122,7 @@ impl Lab {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
 
-        let create_links = self.uplink_cables();
+        let create_links = self.uplink_setup_commands();
         let set_mac = format!("link set {uplink} address {BRIDGE_MAC}\n");
         self.node.ip(&(create_links + &set_mac))?;
         self.external.ip(&format!(
@@ -369,7 +369,11 @@ impl Lab {
     ///
     /// # Errors
     /// If OVN does not apply the change in time.
-    pub fn crowd_localnet(&mut self, ports: u16, vlan: Option<u16>) -> Result<SecondaryLocalnet> {
+    pub fn add_localnet_with_ports(
+        &mut self,
+        ports: u16,
+        vlan: Option<u16>,
+    ) -> Result<SecondaryLocalnet> {
         // Adds the next network, given the number of ports that were added so far.
         let mut add_network = |ports_added: u16| {
             let name = format!("crowd-{}", self.secondaries.len());

@@ -53,7 +53,7 @@ pub(crate) struct RouterOptions {
 }
 
 /// Adds the control-plane protection (CoPP) policy. It only applies to networks added afterwards.
-pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
+pub(crate) fn add_copp_policy(northbound: &Database) -> Result<()> {
     let meters = METERED_PROTOCOLS.map(|name| (name, format!("{name}-rate-limiter")));
     let mut operations = vec![
         insert(

@@ -231,7 +231,7 @@ impl Lab {
         fs::create_dir(&directory).map_err(LabError::io("create", directory.display()))?;
         let manifests = Manifests { directory };
         let local_node = node_manifest(NODE, &self.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
-        manifests.write(NODE, &local_node)?;
+        manifests.write_object(NODE, &local_node)?;
         Ok(manifests)
     }
 }
@@ -247,7 +247,7 @@ impl Manifests {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn write(&self, name: &str, object: &Value) -> Result<()> {
+    pub fn write_object(&self, name: &str, object: &Value) -> Result<()> {
         let temporary = self.directory.join(format!(".{name}.new"));
         let file = self.directory.join(format!("{name}.json"));
         fs::write(&temporary, format!("{object:#}"))
@@ -259,8 +259,8 @@ impl Manifests {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn put(&self, peer: &PeerNode) -> Result<()> {
-        self.write(&peer.name(), &peer.manifest())
+    pub fn write_peer(&self, peer: &PeerNode) -> Result<()> {
+        self.write_object(&peer.name(), &peer.manifest())
     }
 
     /// Removes a node's file.

@@ -23,13 +23,13 @@ pub struct Trace {
     /// Whether translation hit the resubmit limit.
     pub over_limit: bool,
     /// The flows that matched in table 0 of the external bridge, in order.
-    pub external: Vec<Lookup>,
+    pub external_lookups: Vec<Lookup>,
     /// The number of times the frame entered the integration bridge (once per patch port it was
     /// sent to).
     pub br_int_copies: usize,
     /// The number of routers that would learn a binding. `put_arp` and `put_nd` appear in the trace
     /// as `controller` actions.
-    pub learned: usize,
+    pub routers_that_learn: usize,
     /// The final datapath actions, using port names.
     pub datapath_actions: String,
     /// The unparsed trace output.
@@ -43,7 +43,7 @@ impl Trace {
         let mut lookups = 0;
         let mut external_lookups = Vec::new();
         let mut br_int_copies = 0;
-        let mut learned = 0;
+        let mut routers_that_learn = 0;
         let mut datapath_actions = String::new();
         // A stack of `(indent, name)` for the enclosing bridge headings, used to attribute each
         // lookup to a bridge.
@@ -79,7 +79,7 @@ impl Trace {
                 // Skip the agent's packet-ins. Unlike OVN's, they specify a controller ID.
                 let is_for_agent = text.split(['(', ',']).any(|field| field.starts_with("id="));
                 if !is_for_agent {
-                    learned += 1;
+                    routers_that_learn += 1;
                 }
             } else if let Some(actions) = text.strip_prefix("Datapath actions: ") {
                 datapath_actions = actions.to_owned();
@@ -88,9 +88,9 @@ impl Trace {
         Self {
             lookups,
             over_limit: raw.contains("over 4096 resubmit actions"),
-            external: external_lookups,
+            external_lookups,
             br_int_copies,
-            learned,
+            routers_that_learn,
             datapath_actions,
             raw,
         }
@@ -99,7 +99,7 @@ impl Trace {
     /// Returns the priority of the first flow that matched in table 0 of the external bridge.
     #[must_use]
     pub fn priority(&self) -> Option<u16> {
-        self.external.first()?.priority
+        self.external_lookups.first()?.priority
     }
 
     /// Returns whether the datapath outputs the frame to the named port.
@@ -175,11 +175,11 @@ Datapath actions: userspace(pid=0,controller(reason=1,dont_send=0)),br-ex
         let trace = Trace::parse("br-ex", SAMPLE_TRACE.to_owned());
         assert_eq!(trace.lookups, 5);
         assert_eq!(trace.br_int_copies, 1);
-        assert_eq!(trace.learned, 1);
+        assert_eq!(trace.routers_that_learn, 1);
         assert!(trace.over_limit);
         assert_eq!(trace.priority(), Some(52));
-        let [flow] = trace.external.as_slice() else {
-            panic!("{:?}", trace.external);
+        let [flow] = trace.external_lookups.as_slice() else {
+            panic!("{:?}", trace.external_lookups);
         };
         assert_eq!(flow.cookie, 0x6691);
         assert_eq!(flow.matched, "in_port=1,dl_dst=02:42:ac:12:00:03");

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::Lab;
 use super::command::run;
 use super::daemon::Daemon;
-use super::database::map;
+use super::database;
 use super::error::{LabError, Result, wait_until};
 use super::namespace::veth;
 use super::network::{BRIDGE, BRIDGE_MAC, Network, PHYSICAL_NETWORK};
@@ -81,7 +81,7 @@ impl Lab {
             let network = Network(*id);
             let port_name = network.localnet_port();
             self.with_database(Daemon::Northbound, |northbound| {
-                let options = map([("network_name", physical_network_name(network))]);
+                let options = database::map([("network_name", physical_network_name(network))]);
                 northbound.transact(vec![json!({
                     "op": "update", "table": "Logical_Switch_Port",
                     "where": [["name", "==", port_name]], "row": {"options": options},

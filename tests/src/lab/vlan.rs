@@ -15,7 +15,7 @@ const ACCESS: &str = "access0";
 
 impl Lab {
     /// Returns `ip` commands for the links between the uplink and the external host.
-    pub(super) fn uplink_cables(&self) -> String {
+    pub(super) fn uplink_setup_commands(&self) -> String {
         if self.state.vlan.is_none() {
             return veth(&self.uplink(), EXTERNAL_INTERFACE, &self.external);
         }

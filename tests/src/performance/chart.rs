@@ -66,8 +66,8 @@ fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
         variant::REFERENCE | variant::ASKED_TOGETHER | "OVN 23.03" | "the same in C" => {
             (purple, SQUARE)
         }
-        variant::ASKED | "neighsteer, XDP" => (green, DIAMOND),
-        variant::ROWS_ALONE | variant::OBSERVER => (grey, TRIANGLE_RIGHT),
+        variant::ON_DEMAND | "neighsteer, XDP" => (green, DIAMOND),
+        variant::NO_REDIRECT | variant::OBSERVER => (grey, TRIANGLE_RIGHT),
         _ if variant::BASELINES.contains(&name) => (grey, TRIANGLE_DOWN),
         _ => (blue, HEXAGON),
     };
@@ -180,7 +180,7 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
 }
 
 /// Draws a log-log line chart of the medians, with error bars for the ranges. A cross at the top
-/// marks an event that never happened.
+/// marks a measurement without a result, because the event that it waited for never happened.
 fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let x_position = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes: Vec<_> = table.columns.iter().map(|x| x_position(x)).collect();

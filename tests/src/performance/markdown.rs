@@ -8,7 +8,7 @@ use pulldown_cmark::{Options, Parser, html::push_html};
 use super::{
     Chart, SCENARIOS, Scenario, chart,
     figure::format_number,
-    run::{FOLDER, Run},
+    run::{DOCS_DIR, Run},
     scenarios::{MANUAL_CHARTS, README_CHARTS, SUMMARY_ROWS},
     table::{LEGEND, Table, tables},
     variant,
@@ -74,7 +74,7 @@ impl Edition {
 pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
     let text = report(run, Edition::Manual, |Scenario { name, title, .. }, svg| {
-        documents.insert(format!("{FOLDER}/{name}.svg"), svg);
+        documents.insert(format!("{DOCS_DIR}/{name}.svg"), svg);
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
     documents.insert("docs/reference/performance.md".to_owned(), text);
@@ -84,7 +84,10 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
         .filter(|table| README_CHARTS.contains(&table.chart.name))
         .collect();
     if !readme_tables.is_empty() {
-        documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme_tables)?);
+        documents.insert(
+            format!("{DOCS_DIR}/readme.svg"),
+            chart::svg(&readme_tables)?,
+        );
     }
     Ok(documents)
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 pub use figure::{Figure, X};
 use figure::{format_number, round_significant};
-pub use run::{DATA, FOLDER, Failure, Machine, Run};
+pub use run::{DOCS_DIR, Failure, Machine, RUN_FILE, Run};
 pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
 
 /// The highest CPU usage, in percent, at which the machine is still considered idle.

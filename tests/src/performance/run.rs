@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::figure::Figure;
 
 /// The directory containing the checked-in benchmark results.
-pub const FOLDER: &str = "docs/reference/performance";
+pub const DOCS_DIR: &str = "docs/reference/performance";
 
 /// The name of the results file.
-pub const DATA: &str = "run.json";
+pub const RUN_FILE: &str = "run.json";
 
 /// The results of a benchmark run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -131,7 +131,7 @@ pub const SCENARIOS: &[Scenario] = &[
                separate flow. The measured service belongs to a UDN, so the source also gets the request.",
         charts: &[
             line_chart("lookups", "Resubmits for one ARP reply", UDNS),
-            bar_chart("routers", "Routers that get a row (the agent needs one)", UDNS),
+            bar_chart("routers", "Routers that get a row (with the agent, one is enough)", UDNS),
             line_chart("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
             line_chart("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
             line_chart("lookups-service", "Resubmits for an ARP request for a service", UDNS),
@@ -246,8 +246,8 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["bpf"],
         title: "Cost of the eBPF programs",
         text: "Every frame on the uplink passes an eBPF program. The scenario compares that program with an empty program, and \
-               with a C program that classifies and counts in the same way. The fastest round counts. Only neighsteer's tc \
-               program also tracks TCP SYNs and pings, for the incident `silent-host`, and the paths for healing. To measure \
+               with a C program that classifies and counts in the same way. The fastest round is reported. Only neighsteer's tc \
+               program also tracks TCP SYNs and pings for the `silent-host` incident, and unanswered packets for healing. To measure \
                throughput, one core sends \
                and receives through a veth pair, with the program at the receiving end. No agent runs.",
         details: "",

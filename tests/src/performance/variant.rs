@@ -18,11 +18,11 @@ pub const LINUX: &str = "Linux";
 /// The agent with `--mirror all`. Only appears in older runs.
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
-pub const ASKED: &str = "neighsteer (asked)";
-/// [`ASKED`] with up to five UDNs pinging concurrently. Only appears in older runs.
+pub const ON_DEMAND: &str = "neighsteer (asked)";
+/// [`ON_DEMAND`] with up to five UDNs pinging concurrently. Only appears in older runs.
 pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
 /// The agent with `--no-redirect`.
-pub const ROWS_ALONE: &str = "neighsteer (rows alone)";
+pub const NO_REDIRECT: &str = "neighsteer (rows alone)";
 /// A no-op eBPF program.
 pub const EMPTY: &str = "empty";
 /// A veth pair without an eBPF program.
@@ -51,7 +51,7 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
     let preferred = match chart {
         "failover" => Some(REFERENCE),
         "stale-mac" => Some(LINUX),
-        _ if chart.starts_with("hosts-") => Some(ASKED),
+        _ if chart.starts_with("hosts-") => Some(ON_DEMAND),
         _ => None,
     };
     preferred.into_iter().chain(BASELINES)
@@ -61,7 +61,7 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
 /// original order.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
     let order: Vec<_> = baselines(chart)
-        .chain([OBSERVER, ROWS_ALONE, DEFAULT, ALL, ASKED])
+        .chain([OBSERVER, NO_REDIRECT, DEFAULT, ALL, ON_DEMAND])
         .collect();
     order
         .iter()
@@ -74,7 +74,7 @@ pub(super) fn renamed_label(chart: &str, label: &str) -> Option<&'static str> {
     Some(match label {
         "neighsteer" if !chart.starts_with("program-") => ALL,
         "mirror all" => ALL,
-        "mirror asked" => ASKED,
+        "mirror asked" => ON_DEMAND,
         "usual way" => REFERENCE,
         "no row" => NO_ROWS,
         "the first frame is counted" => START_PHASES[0],

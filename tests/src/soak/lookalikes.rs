@@ -144,7 +144,7 @@ impl Lookalikes {
         // Index 0 is IPv4, and index 1 is IPv6.
         let family_index = (round % 2) as usize;
         // Any external host acts as a firewall, because `new` blocks their resets.
-        let firewall = addresses(1)[family_index];
+        let firewall = host_addresses(1)[family_index];
         for address in [LOAD_BALANCED_IP.into(), SWITCH_PAIR_IP.into(), firewall] {
             ping_until_reply(address)?;
         }
@@ -199,7 +199,7 @@ fn parse_request(frame: &[u8]) -> Option<ArpRequest> {
 }
 
 /// Returns the IPv4 and IPv6 addresses of an external host.
-pub(super) fn addresses(host: u8) -> [IpAddr; 2] {
+pub(super) fn host_addresses(host: u8) -> [IpAddr; 2] {
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host.into());
     [Ipv4Addr::new(172, 18, 7, host).into(), ipv6.into()]
 }

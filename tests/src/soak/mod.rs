@@ -14,9 +14,9 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 
-use self::lookalikes::{Lookalikes, SERVICE, addresses as host_addresses};
+use self::lookalikes::{Lookalikes, SERVICE, host_addresses};
 use crate::{
-    frames::{Mac, arp_announcement, who_has},
+    frames::{Mac, arp_announcement, broadcast_arp_request},
     lab::{
         GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network, OvnVersion, Release,
         check_interrupted, wait_until,
@@ -208,7 +208,7 @@ fn keep_busy(
         // Another host broadcasts an ARP request for the gateway.
         let mac = Mac([2, 0, 0, 0, 8, host]);
         let ip = Ipv4Addr::new(172, 18, 8, host);
-        let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
+        let mut frames = vec![broadcast_arp_request(mac, ip, GATEWAY_IPV4)];
         // Fail the virtual address over to the other host.
         if event % FAILOVER_CYCLE == 0 {
             let failovers_so_far = event / FAILOVER_CYCLE;

@@ -49,13 +49,13 @@ impl Node {
             // The baseline lab waits for the expiry too, but skips every other step.
             _ if self.mode == Mode::NoAgent => {}
             (Agent::Running, AgentStep::Pause) => {
-                self.has_observed = true;
+                self.has_run_without_steering = true;
                 self.run("pause")?;
             }
             (Agent::Paused, AgentStep::Resume) => self.resume_and_wait(steers)?,
             (Agent::Running, AgentStep::Freeze) => self.signal(Signal::SIGSTOP)?,
             (Agent::Running, AgentStep::LoseDatabase) => {
-                // Only the agent uses the second socket, so OVN stays connected.
+                // The agent has its own socket to the database, so closing it leaves OVN connected.
                 self.lab.close_second_socket(Daemon::Southbound)?;
             }
             (Agent::Running, AgentStep::LoseLock) => {
@@ -147,29 +147,28 @@ impl Node {
         command.env("NEIGHSTEER_OVN_SB", self.restore_southbound()?);
         command.arg(format!("--steer={steers}"));
         if !steers {
-            self.has_observed = true;
+            self.has_run_without_steering = true;
         }
         if self.mode != Mode::Observe {
             command.arg(format!("--mirror={}", self.mode));
         }
 
-        let numbering = self.wire.state().numbering;
-        let ipv4 = numbering.ipv4(Address::Peer4);
-        let ipv6 = numbering.ipv6(Address::Peer6);
+        let address_plan = self.wire.state().address_plan;
+        let ipv4 = address_plan.ipv4(Address::Peer4);
+        let ipv6 = address_plan.ipv6(Address::Peer6);
         if has_peer && let Some(host) = Address::Peer4.initial_owner() {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
-            self.manifests.write(PEER, &manifest)?;
+            self.manifests.write_object(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
             command.arg("--node-bindings=static");
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
-        // A fabric is a network that answers for the hosts with its own MAC.
-        let has_fabric = self.wire.state().hosts.has_fabric();
-        let is_first_start = !self.needs_cleanup;
-        self.needs_cleanup = true;
+        let has_proxy_fabric = self.wire.state().hosts.has_proxy_fabric();
+        let is_first_start = !self.agent_has_run;
+        self.agent_has_run = true;
         // Static bindings are only written once the MAC is confirmed. On a real node, tunnel
         // traffic confirms it immediately.
-        let expects_static_rows = steers && has_peer && is_first_start && !has_fabric;
+        let expects_static_rows = steers && has_peer && is_first_start && !has_proxy_fabric;
         let confirmed_mac = if expects_static_rows {
             Address::Peer4.initial_owner().map(Host::mac)
         } else {
@@ -182,7 +181,7 @@ impl Node {
 
         self.agent = Some(self.lab.start_agent(command)?);
         self.resume_and_wait_for(steers, |lab, status| {
-            if steers && has_peer && has_fabric {
+            if steers && has_peer && has_proxy_fabric {
                 // The MAC in the Node object is unreachable behind a fabric, so don't require a
                 // row.
                 ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");

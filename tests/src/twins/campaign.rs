@@ -71,7 +71,7 @@ pub struct Campaign {
     /// Number of histories to play concurrently.
     pub jobs: usize,
     /// Time limit for shrinking each difference.
-    pub shrink: Duration,
+    pub shrink_timeout: Duration,
 }
 
 impl Campaign {
@@ -190,7 +190,7 @@ impl Campaign {
             let (finding, unconfirmed_runs) = match twins.confirm(&first_run)? {
                 // A confirmed difference leaves no unconfirmed runs to count.
                 RerunResult::Confirmed(difference, run) => (
-                    Some(twins.shrink_to_finding(difference, *run, self.shrink)?),
+                    Some(twins.shrink_to_finding(difference, *run, self.shrink_timeout)?),
                     0,
                 ),
                 RerunResult::Unconfirmed(worse_runs) => (None, worse_runs),
@@ -207,7 +207,7 @@ impl Campaign {
                 version: self.version,
                 ovnkube: self.ovnkube,
                 mode: *mode,
-                limits: first_run.verdict.limits,
+                known_limits: first_run.verdict.known_limits,
                 redirected_steps,
                 first_difference: first_run.verdict.differences.into_iter().next(),
                 table: first_run.table,
@@ -266,7 +266,7 @@ impl TwinRun {
             judge(&self.history, without_agent, &self.with_agent)
                 .differences
                 .into_iter()
-                .find(|difference| difference.is_like(suspect))
+                .find(|difference| difference.is_same_finding(suspect))
         };
         if baselines
             .iter()
@@ -301,8 +301,9 @@ impl Twins<'_> {
         self.compare(history, &records[0], &records[1])
     }
 
-    /// Compares two records, first doing a control run if needed. That is a modified history on the
-    /// baseline lab, which shows whether the default network's loss also occurs without the agent.
+    /// Compares two records, first doing a control run if needed. If the default network lost
+    /// packets with the agent, the control run plays a modified history on the baseline lab to
+    /// check whether the same loss can occur without the agent.
     fn compare(
         &mut self,
         history: &History,
@@ -311,8 +312,8 @@ impl Twins<'_> {
     ) -> Result<TwinRun> {
         let mut without_agent = without_agent.clone();
         if let Some(control) = judge(history, &without_agent, with_agent).control {
-            let control_record = self.baseline.play(&control.history(history))?;
-            control.add_to(&mut without_agent, history, &control_record);
+            let control_record = self.baseline.play(&control.modified_history(history))?;
+            control.attach_results(&mut without_agent, history, &control_record);
         }
         Ok(TwinRun::new(history, &without_agent, with_agent))
     }

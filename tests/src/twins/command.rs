@@ -45,7 +45,8 @@ pub struct Options {
     /// Number of concurrent histories; each needs a baseline lab plus one lab per --mirror value
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
     jobs: u8,
-    /// Time limit for shrinking each difference [default: 120, or 0 with --replay]
+    /// Time limit for shortening each history on which the labs differ
+    /// [default: 120, or 0 with --replay]
     #[arg(long, value_name = "SECONDS")]
     shrink: Option<u64>,
     /// Instead of comparing labs, check `why` and the incidents against actual ping results,
@@ -128,7 +129,7 @@ impl Options {
         for case in &mut cases {
             // A bridge crowded with localnet ports drops broadcasts, which would be a real fault
             // that no step injected.
-            case.history.crowd = false;
+            case.history.has_large_localnet = false;
         }
 
         let mut passed = true;
@@ -143,7 +144,7 @@ impl Options {
                 // Unused, because `diagnose` takes the mode as an argument.
                 modes: Vec::new(),
                 jobs: self.jobs.into(),
-                shrink: Duration::ZERO,
+                shrink_timeout: Duration::ZERO,
             };
             let total = campaign.diagnose(mode, &cases, |case, diagnoses| {
                 println!("{}: {diagnoses}", case.name);
@@ -178,7 +179,7 @@ impl Options {
                 ovnkube: self.ovnkube,
                 modes: self.mirror.clone(),
                 jobs: self.jobs.into(),
-                shrink: Duration::from_secs(shrink_secs),
+                shrink_timeout: Duration::from_secs(shrink_secs),
             };
             let results = campaign.run(cases, |outcome| {
                 if outcome.finding.is_none() && (is_replay || self.verbose) {

@@ -20,30 +20,35 @@ use super::record::Record;
 pub(super) struct Control {
     /// Followers that did not need to send a request while the source's row was wrong. Their pods
     /// stay silent in the control run.
-    pub(super) silent: BTreeMap<usize, Networks>,
+    pub(super) skipped_requests: BTreeMap<usize, Networks>,
     /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted
     /// first.
-    pub(super) resolving: BTreeMap<usize, Networks>,
+    pub(super) extra_requests: BTreeMap<usize, Networks>,
 }
 
 impl Control {
     /// Whether the control run modifies this step, or an earlier step for the same address.
     pub(super) fn affects(&self, history: &History, step_index: usize) -> bool {
-        let mut changed_steps = self.silent.keys().chain(self.resolving.keys());
+        let mut changed_steps = self
+            .skipped_requests
+            .keys()
+            .chain(self.extra_requests.keys());
         let address_at = |index: usize| history.steps[index].address();
         changed_steps
             .any(|&index| index <= step_index && address_at(index) == address_at(step_index))
     }
 
     /// Returns the variant of `history` that the control run plays.
-    pub(super) fn history(&self, history: &History) -> History {
+    pub(super) fn modified_history(&self, history: &History) -> History {
         let mut steps = Vec::new();
         for (index, mut step) in history.steps.iter().cloned().enumerate() {
-            if let Step::Ping(address, networks, _) | Step::Talk(address, networks, _) = &mut step {
-                if let Some(resolving) = self.resolving.get(&index) {
-                    steps.push(Step::Age(*address, resolving.clone()));
+            if let Step::Ping(address, networks, _) | Step::PingFor(address, networks, _) =
+                &mut step
+            {
+                if let Some(resolving) = self.extra_requests.get(&index) {
+                    steps.push(Step::ExpireRows(*address, resolving.clone()));
                 }
-                if let Some(silent) = self.silent.get(&index) {
+                if let Some(silent) = self.skipped_requests.get(&index) {
                     networks.retain(|network| !silent.contains(network));
                 }
             }
@@ -54,11 +59,16 @@ impl Control {
 
     /// Attaches the control run's results to each affected step of `baseline` in which the source
     /// pinged.
-    pub(super) fn add_to(&self, baseline: &mut Record, history: &History, control_record: &Record) {
+    pub(super) fn attach_results(
+        &self,
+        baseline: &mut Record,
+        history: &History,
+        control_record: &Record,
+    ) {
         for (index, observation) in baseline.steps.iter_mut().enumerate() {
             if self.affects(history, index) && observation.echoes.contains_key(&SOURCE) {
-                // Each entry in `resolving` added a `Step::Age`, which shifts the later steps.
-                let inserted_steps = self.resolving.range(..=index).count();
+                // Each entry in `extra_requests` added a `Step::ExpireRows`, which shifts the later steps.
+                let inserted_steps = self.extra_requests.range(..=index).count();
                 observation.control = control_record
                     .steps
                     .get(index + inserted_steps)

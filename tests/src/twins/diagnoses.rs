@@ -46,11 +46,11 @@ const EXIT_UNKNOWN: usize = 2;
 #[derive(Debug, Clone, Default)]
 pub struct Diagnoses {
     /// Number of `why` invocations, indexed by exit code.
-    pub answers: [usize; 3],
+    pub why_runs_by_exit_code: [usize; 3],
     /// Losses that were reported as an incident in time.
     pub reported_losses: usize,
     /// Losses that followed `why` but also occurred in a control run without it.
-    pub losses_without_why: usize,
+    pub losses_not_caused_by_why: usize,
     /// Wrong or missing diagnoses, as (step index, description).
     pub false_diagnoses: Vec<(usize, String)>,
     /// Wrong diagnoses that a rerun did not reproduce.
@@ -59,11 +59,15 @@ pub struct Diagnoses {
 
 impl AddAssign for Diagnoses {
     fn add_assign(&mut self, other: Self) {
-        for (sum, count) in self.answers.iter_mut().zip(other.answers) {
+        for (sum, count) in self
+            .why_runs_by_exit_code
+            .iter_mut()
+            .zip(other.why_runs_by_exit_code)
+        {
             *sum += count;
         }
         self.reported_losses += other.reported_losses;
-        self.losses_without_why += other.losses_without_why;
+        self.losses_not_caused_by_why += other.losses_not_caused_by_why;
         self.unconfirmed.extend(other.unconfirmed);
         self.false_diagnoses.extend(other.false_diagnoses);
     }
@@ -71,14 +75,14 @@ impl AddAssign for Diagnoses {
 
 impl fmt::Display for Diagnoses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [ok, faults, unknown] = self.answers;
+        let [ok, faults, unknown] = self.why_runs_by_exit_code;
         let reported_losses = self.reported_losses;
         let count = self.false_diagnoses.len();
         write!(
             f,
             "why: {ok} ok, {faults} faults, {unknown} unknown; losses reported: {reported_losses}; \
              losses not caused by `why`: {}; false diagnoses: {count} confirmed, {} unconfirmed",
-            self.losses_without_why,
+            self.losses_not_caused_by_why,
             self.unconfirmed.len()
         )
     }
@@ -99,7 +103,7 @@ struct SuspectedLoss {
 /// # Errors
 /// If the lab fails, or the agent fails to start or exits unexpectedly.
 pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
-    // Skip address blocks, since `why` and incidents each cover a single address.
+    // Skip steps that act on many addresses at once, since `why` and incidents each cover only one.
     let history = &history.filter_steps(|_, step| !step.address().is_some_and(Address::is_block));
     let (mut result, suspects) = play(node, history, None)?;
     for mut suspect in suspects {
@@ -118,7 +122,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
             }
         }
         if suspect.networks.is_empty() {
-            result.losses_without_why += 1;
+            result.losses_not_caused_by_why += 1;
         } else {
             let lost = suspect.networks;
             let address = suspect.address;
@@ -129,18 +133,18 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     Ok(result)
 }
 
-/// Plays a history once. If `control` is set, the step it refers to sleeps instead of running
+/// Plays a history once. If `skip_why_for` is set, the step it refers to sleeps instead of running
 /// `why`.
 fn play(
     node: &mut Node,
     history: &History,
-    control: Option<&SuspectedLoss>,
+    skip_why_for: Option<&SuspectedLoss>,
 ) -> Result<(Diagnoses, Vec<SuspectedLoss>)> {
     node.reset(history)?;
     let mut run = DiagnosisRun {
-        control,
+        skip_why_for,
         suspects: Vec::new(),
-        has_timers: history.has_timers(),
+        routers_refresh_rows: history.has_short_threshold(),
         initial_meter_drops: node.fan_out_drops()?,
         node,
         addresses: history.addresses().into_iter().collect(),
@@ -181,10 +185,10 @@ fn play(
 struct DiagnosisRun<'a> {
     node: &'a mut Node,
     /// In a control run, the loss whose `why` call is skipped.
-    control: Option<&'a SuspectedLoss>,
+    skip_why_for: Option<&'a SuspectedLoss>,
     suspects: Vec<SuspectedLoss>,
     /// Whether routers refresh their rows during the history.
-    has_timers: bool,
+    routers_refresh_rows: bool,
     addresses: Vec<Address>,
     faults: Faults,
     /// Addresses from which the eBPF program has seen a response. Reset by `cleanup`, which removes
@@ -199,8 +203,8 @@ struct DiagnosisRun<'a> {
 impl DiagnosisRun<'_> {
     /// Plays a step, and returns the networks that got no reply.
     fn play_step(&mut self, step: &Step) -> Result<Networks> {
-        let has_peer = self.addresses.iter().any(|address| address.is_peer());
-        let observation = self.node.step(step, has_peer)?;
+        let uses_other_node = self.addresses.iter().any(|address| address.is_peer());
+        let observation = self.node.step(step, uses_other_node)?;
         let lost: Networks = observation
             .echoes
             .keys()
@@ -220,11 +224,11 @@ impl DiagnosisRun<'_> {
     /// Whether copying replies to every router (the fan-out) has exceeded OVN's rate limit. That is
     /// a real fault even though no step injects it.
     ///
-    /// With only four routers, this requires an address with two owners. When the routers refresh
-    /// their rows, the 4 requests get 8 replies, which fan out into a burst of 32 copies.
+    /// The default lab has only four routers, so it needs an address with two owners for this. When
+    /// the routers refresh their rows, the 4 requests get 8 replies, which fan out into 32 copies.
     fn is_rate_limited(&self) -> Result<bool> {
         let mut addresses = self.addresses.iter();
-        let has_two_replies = self.has_timers
+        let has_two_replies = self.routers_refresh_rows
             && addresses.any(|address| self.faults.has(*address, &[Fault::TwoOwners]));
         let can_exceed_limit = self.node.udns() > DEFAULT_UDNS || has_two_replies;
         Ok(can_exceed_limit && self.node.fan_out_drops()? > self.initial_meter_drops)
@@ -249,10 +253,10 @@ impl DiagnosisRun<'_> {
             .first()
             .or(networks.last())
             .context("the set of networks is empty")?;
-        let destination = self.node.numbering().destination(address).to_string();
+        let destination = self.node.address_plan().destination(address).to_string();
         let start = Instant::now();
         let skipped_call = self
-            .control
+            .skip_why_for
             .filter(|suspect| suspect.step_index == self.step_index);
         let (why_output, code) = match skipped_call {
             Some(suspect) => {
@@ -263,7 +267,7 @@ impl DiagnosisRun<'_> {
             }
             None => self
                 .node
-                .json(&["why", &Network(network.into()).name(), &destination])?,
+                .run_json(&["why", &Network(network.into()).name(), &destination])?,
         };
         let why_duration = start.elapsed();
         let lost_after = self.ping_until_reported(address, networks)?;
@@ -274,17 +278,17 @@ impl DiagnosisRun<'_> {
         let is_lost = lost_after.contains(&network);
         let runs_with_code = self
             .result
-            .answers
+            .why_runs_by_exit_code
             .get_mut(code)
             .context("`why` exited with a code above 2")?;
         *runs_with_code += 1;
         let is_correct = match code {
             EXIT_OK => !is_lost,
             EXIT_FAULT => {
-                let is_repaired =
+                let is_conflict_over =
                     reports_two_replies(&why_output) && self.faults.owner_count(address) < 2;
                 let reports_real_fault =
-                    self.faults.has(address, reported_faults(&why_output)) && !is_repaired;
+                    self.faults.has(address, reported_faults(&why_output)) && !is_conflict_over;
                 is_lost
                     || lost_before.contains(&network)
                     || reports_real_fault
@@ -308,10 +312,10 @@ impl DiagnosisRun<'_> {
         let start = Instant::now();
         let initially_lost =
             self.play_step(&Step::Ping(address, networks.clone(), ONE_CONNECTION))?;
-        let ip = self.node.numbering().ip(address).to_string();
+        let ip = self.node.address_plan().ip(address).to_string();
         let mut lost = initially_lost.clone();
         while !lost.is_empty() && self.node.has_agent() {
-            let (incidents, _) = self.node.json(&["incidents"])?;
+            let (incidents, _) = self.node.run_json(&["incidents"])?;
             let mut open_incidents = incidents["open"].as_array().into_iter().flatten();
             if open_incidents.any(|incident| incident["subject"] == ip) {
                 self.result.reported_losses += 1;
@@ -320,11 +324,12 @@ impl DiagnosisRun<'_> {
             }
             if start.elapsed() > INCIDENT_TIMEOUT {
                 let has_owner = !self.faults.is_unowned(address);
-                // `has_peer` only affects agent steps.
-                let has_peer = false;
-                let observation = self
-                    .node
-                    .step(&Step::Talk(address, lost.clone(), ONE_SECOND), has_peer)?;
+                // `uses_other_node` only affects agent steps.
+                let uses_other_node = false;
+                let observation = self.node.step(
+                    &Step::PingFor(address, lost.clone(), ONE_SECOND),
+                    uses_other_node,
+                )?;
                 let has_rows = !observation.rows.is_empty();
                 // If a dead next hop still has rows and was never seen responding, it is
                 // indistinguishable from blocked egress.
@@ -340,7 +345,7 @@ impl DiagnosisRun<'_> {
                 ));
                 break;
             }
-            lost = self.play_step(&Step::Talk(address, lost, ONE_SECOND))?;
+            lost = self.play_step(&Step::PingFor(address, lost, ONE_SECOND))?;
         }
         Ok(initially_lost)
     }
@@ -371,9 +376,11 @@ impl DiagnosisRun<'_> {
     /// Checks that `why --passive` also fails while an incident is open for the loss.
     fn check_passive(&mut self, address: Address, lost: &Networks) -> Result<()> {
         let network = *lost.first().context("the set of networks is empty")?;
-        let destination = self.node.numbering().destination(address).to_string();
+        let destination = self.node.address_plan().destination(address).to_string();
         let name = Network(network.into()).name();
-        let (why_output, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
+        let (why_output, code) = self
+            .node
+            .run_json(&["why", &name, &destination, "--passive"])?;
         if code != EXIT_OK {
             return Ok(());
         }
@@ -392,7 +399,7 @@ impl DiagnosisRun<'_> {
         if !self.node.has_agent() {
             return Ok(());
         }
-        let (incidents, _) = self.node.json(&["incidents", "--all"])?;
+        let (incidents, _) = self.node.run_json(&["incidents", "--all"])?;
         let mut all_incidents = Vec::new();
         // `over` lists the incidents that have ended.
         for key in ["open", "over"] {
@@ -406,13 +413,13 @@ impl DiagnosisRun<'_> {
             if incident["cause"] == "rate-limit" && self.is_rate_limited()? {
                 continue;
             }
-            let numbering = self.node.numbering();
+            let address_plan = self.node.address_plan();
             let mut faulty_addresses = self
                 .addresses
                 .iter()
                 .filter(|address| self.faults.has(**address, &ALL_FAULTS));
             if !faulty_addresses
-                .any(|address| incident["subject"] == numbering.ip(*address).to_string())
+                .any(|address| incident["subject"] == address_plan.ip(*address).to_string())
             {
                 self.report_false_diagnosis(format!(
                     "this incident matches no injected fault: {incident}"

@@ -49,9 +49,10 @@ pub enum Limit {
     /// The agent probes the current MAC because no traffic has come back from it. This never
     /// excuses loss or delay.
     HealingProbes,
-    /// The agent left behind rows of different ages for a virtual MAC, whose replies don't refresh
-    /// rows. One router's probe then recreates another router's expired row through the fan-out.
-    /// This costs extra requests, as it does without the agent once the ages differ.
+    /// Replies from a virtual MAC do not refresh rows, so the rows that the agent left behind for it
+    /// expire at different times. When one router probes the neighbour, the fan-out gives the reply
+    /// to a router whose row has expired, which recreates that row. This costs extra requests. A
+    /// node without the agent does the same once its rows differ in age.
     StaggeredRows,
 }
 
@@ -83,8 +84,7 @@ pub(super) struct PingComparison<'a> {
 }
 
 impl PingComparison<'_> {
-    /// The time from the step's start to `end`, which is measured from the startup of the lab
-    /// with the agent.
+    /// Converts `end` from a time since the agent's lab started to a time since this step started.
     pub(super) fn time_until(&self, end: Duration) -> Duration {
         let step_start = self.with.at;
         end.saturating_sub(step_start)

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Address, Agent, AgentStep, Form, History, MacKind, Owner, Reply, Step};
+use super::history::{Address, Agent, AgentStep, FrameKind, History, MacKind, Owner, Reply, Step};
 use super::hosts::Hosts;
 
 /// How many times an address can fail over within one short history before it is considered to be
@@ -42,7 +42,7 @@ pub(super) struct Faults {
 impl Faults {
     /// Records the faults that a step injects.
     pub(super) fn record(&mut self, step: &Step) {
-        if let Step::Send(address, _, Form::Announcement) = step
+        if let Step::Send(address, _, FrameKind::Announcement) = step
             && self.agent != Agent::Dead
         {
             self.unannounced.remove(address);
@@ -76,13 +76,13 @@ impl Faults {
             Step::Share(address, owner) if forms_switch_pair(&self.hosts, address, owner) => {}
             Step::Share(address, _)
             | Step::Dispute(address, ..)
-            | Step::Stray(address, ..)
+            | Step::SendAsNonOwner(address, ..)
             | Step::Proxy(address, _) => {
                 self.inject(address, Fault::TwoOwners);
                 self.inject(address, Fault::OldMac);
             }
             Step::Leave(address, _) => self.inject(address, Fault::NoOwner),
-            Step::Ping(address, ..) | Step::Talk(address, ..) => {
+            Step::Ping(address, ..) | Step::PingFor(address, ..) => {
                 if self.is_unowned(address) {
                     self.inject(address, Fault::NoOwner);
                 }
@@ -95,9 +95,9 @@ impl Faults {
             Step::ReplaceFlows
             | Step::Churn(_)
             | Step::Balance(..)
-            | Step::Drain(_)
+            | Step::DrainNode(_)
             | Step::Send(..)
-            | Step::Age(..)
+            | Step::ExpireRows(..)
             | Step::Learn(..)
             | Step::Noise(_)
             | Step::Wait(_) => {}
@@ -151,10 +151,10 @@ impl History {
                 Step::Agent(AgentStep::Start)
                 | Step::ReplaceFlows
                 | Step::Churn(_)
-                | Step::Age(..)
+                | Step::ExpireRows(..)
                 | Step::Learn(..)
                 | Step::Noise(_)
-                | Step::Drain(_)
+                | Step::DrainNode(_)
                 | Step::Wait(_) => vec![step.clone()],
                 Step::Share(address, owner) if forms_switch_pair(&hosts, address, owner) => {
                     vec![step.clone()]
@@ -180,17 +180,19 @@ impl History {
                     let owner = if owner.mac == MacKind::VirtualMac {
                         Owner::switch(owner.host)
                     } else {
-                        Owner::plain(owner.host)
+                        Owner::with_defaults(owner.host)
                     };
                     vec![
                         Step::Move(address, owner),
-                        Step::Send(address, owner.host, Form::Announcement),
+                        Step::Send(address, owner.host, FrameKind::Announcement),
                     ]
                 }
                 Step::Send(address, host, _) if hosts.owner(address, host).is_some() => {
                     vec![step.clone()]
                 }
-                Step::Ping(address, ..) | Step::Talk(address, ..) | Step::Connect(address, ..)
+                Step::Ping(address, ..)
+                | Step::PingFor(address, ..)
+                | Step::Connect(address, ..)
                     if !hosts.owners(address).is_empty() =>
                 {
                     vec![step.clone()]
@@ -221,6 +223,7 @@ mod tests {
 
     #[test]
     fn only_unannounced_failover_is_a_fault() {
+        // The IPv4 address `a4` fails over from host `h1` to host `h2`.
         let faults_after_move = |later_steps: &str| {
             injected_faults(
                 &format!("move a4 h1; move a4 h2; {later_steps}")

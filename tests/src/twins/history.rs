@@ -4,8 +4,8 @@
 //! The twins are identical, except that only one runs the agent. A *row* is a gateway router's
 //! `MAC_Binding` row, and an address's *owner* is the host that answers ARP or NDP for it.
 //!
-//! Without the agent, each such frame is *fanned out* to every router, and the copies count against
-//! OVN's *meter*, a rate limit of 25 packets per second.
+//! Without the agent, each ARP or NDP frame is *fanned out* to every router, and the copies count
+//! against OVN's *meter*, a rate limit of 25 packets per second.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,8 +20,8 @@ pub(super) const MAX_UDNS: u8 = 20;
 pub(super) const MAX_BUFFERED: u8 = 4;
 /// Maximum number of connections from a pod to one address, modelling a database connection pool.
 pub(super) const MAX_CONNECTIONS: u8 = 20;
-/// Number of addresses in a block.
-pub(super) const BLOCK: u16 = 256;
+/// A block is a range of addresses that move between hosts together.
+pub(super) const ADDRESSES_PER_BLOCK: u16 = 256;
 /// Pods only send to every nth address in a block.
 const BLOCK_STRIDE: usize = 17;
 /// Hosts on the external network, numbered from 1.
@@ -45,9 +45,9 @@ pub struct History {
     pub(super) udns: u8,
     /// Whether a fabric sits between the node and the hosts. The fabric answers every request with
     /// its own MAC and only forwards frames sent to that MAC.
-    pub(super) fabric: bool,
+    pub(super) has_proxy_fabric: bool,
     /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
-    pub(super) crowd: bool,
+    pub(super) has_large_localnet: bool,
     pub(super) steps: Vec<Step>,
 }
 
@@ -55,7 +55,7 @@ pub struct History {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LabSize {
     pub(super) udns: u8,
-    pub(super) crowd: bool,
+    pub(super) has_large_localnet: bool,
 }
 
 impl Default for History {
@@ -63,8 +63,8 @@ impl Default for History {
         Self {
             threshold: DEFAULT_THRESHOLD,
             udns: DEFAULT_UDNS,
-            fabric: false,
-            crowd: false,
+            has_proxy_fabric: false,
+            has_large_localnet: false,
             steps: Vec::new(),
         }
     }
@@ -72,15 +72,15 @@ impl Default for History {
 
 impl History {
     /// Whether the threshold is short enough for OVN to expire and probe rows during the run.
-    pub(super) fn has_timers(&self) -> bool {
+    pub(super) fn has_short_threshold(&self) -> bool {
         self.threshold < DEFAULT_THRESHOLD
     }
 
-    /// Returns the UDN count and the `crowd` flag. Histories of the same size can share a lab.
+    /// Returns the UDN count and `has_large_localnet`. Histories of equal size can share a lab.
     pub(super) fn size(&self) -> LabSize {
         LabSize {
             udns: self.udns,
-            crowd: self.crowd,
+            has_large_localnet: self.has_large_localnet,
         }
     }
 
@@ -124,9 +124,9 @@ pub(super) enum Step {
     /// A host stops owning or proxying an address.
     Leave(Address, Host),
     /// A host sends one frame. Unless it owns the address, it can only send probes.
-    Send(Address, Host, Form),
+    Send(Address, Host, FrameKind),
     /// A host sends one frame with a sender address that it does not own.
-    Stray(Address, Host, Form),
+    SendAsNonOwner(Address, Host, FrameKind),
     /// Another host and the owner take turns announcing the address for the given number of
     /// seconds. The owner announces last.
     Dispute(Address, Host, u8),
@@ -134,15 +134,15 @@ pub(super) enum Step {
     /// ping(8).
     Ping(Address, Networks, u8),
     /// Pods send five echo requests per second for the given number of seconds.
-    Talk(Address, Networks, u8),
+    PingFor(Address, Networks, u8),
     /// Pods attempt a TCP connection for the given number of seconds. The port is filtered on every
     /// host.
     Connect(Address, Networks, u8),
     /// A route to another node's pods is added to the routers, as in a BGP setup without an
     /// overlay. That node then shuts down.
-    Drain(Address),
+    DrainNode(Address),
     /// The routers' rows are deleted, simulating expiry by northd.
-    Age(Address, Networks),
+    ExpireRows(Address, Networks),
     /// A row with the owner's MAC is inserted for each router that lacks one. Resolving a whole
     /// block with real requests would take minutes because of OVN's meter.
     Learn(Address, Networks),
@@ -165,15 +165,15 @@ impl Step {
             | Self::Balance(address, _)
             | Self::Leave(address, _)
             | Self::Connect(address, ..)
-            | Self::Drain(address)
+            | Self::DrainNode(address)
             | Self::Send(address, ..)
-            | Self::Stray(address, ..)
+            | Self::SendAsNonOwner(address, ..)
             | Self::Proxy(address, _)
             | Self::Dispute(address, ..)
             | Self::Ping(address, ..)
             | Self::Learn(address, _)
-            | Self::Talk(address, ..)
-            | Self::Age(address, _) => Some(*address),
+            | Self::PingFor(address, ..)
+            | Self::ExpireRows(address, _) => Some(*address),
         }
     }
 }
@@ -256,7 +256,7 @@ pub(super) enum Address {
     /// Another node, whose Node object keeps the MAC of the first owner.
     Peer4,
     Peer6,
-    /// [`BLOCK`] addresses that move together, like a load balancer's address pool.
+    /// [`ADDRESSES_PER_BLOCK`] addresses that move together, like a load balancer's address pool.
     Block4,
     Block6,
     /// The load-balancer address for a service on the default network.
@@ -289,15 +289,19 @@ impl Address {
     }
 
     /// Returns the indexes of this address's IPs. Only a block has more than one.
-    pub(super) fn members(self) -> Range<u16> {
-        let count = if self.is_block() { BLOCK } else { 1 };
+    pub(super) fn ip_indexes(self) -> Range<u16> {
+        let count = if self.is_block() {
+            ADDRESSES_PER_BLOCK
+        } else {
+            1
+        };
         0..count
     }
 
     /// Returns the indexes that pods send to. For a block there are 16, including the first and
     /// last.
     pub(super) fn used_ip_indexes(self) -> impl Iterator<Item = u16> {
-        self.members().step_by(BLOCK_STRIDE)
+        self.ip_indexes().step_by(BLOCK_STRIDE)
     }
 
     /// Returns the host that owns this address at the start of a history.
@@ -334,12 +338,12 @@ impl Owner {
     pub(super) fn switch(host: Host) -> Self {
         Self {
             mac: MacKind::VirtualMac,
-            ..Self::plain(host)
+            ..Self::with_defaults(host)
         }
     }
 
     /// Returns an owner with the host's own MAC and ordinary replies.
-    pub(super) fn plain(host: Host) -> Self {
+    pub(super) fn with_defaults(host: Host) -> Self {
         Self {
             host,
             mac: MacKind::OwnMac,
@@ -379,7 +383,7 @@ pub(super) enum Reply {
 
 /// A kind of unsolicited frame, sent as ARP or NDP depending on the address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(super) enum Form {
+pub(super) enum FrameKind {
     /// A gratuitous ARP request, or an unsolicited NA with the override flag.
     Announcement,
     /// A gratuitous ARP reply, or an unsolicited NA from the host's link-local address.

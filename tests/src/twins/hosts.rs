@@ -12,7 +12,7 @@ use super::history::{Address, History, Host, MacKind, Owner, Step};
 use crate::frames::Mac;
 
 /// The pseudo-host that answers on behalf of all others when the history uses a fabric.
-const FABRIC: Host = Host(9);
+pub(super) const FABRIC: Host = Host(9);
 
 impl Host {
     pub(super) fn mac(self) -> Mac {
@@ -49,7 +49,7 @@ pub(super) struct Hosts {
     /// replies next.
     broadcast_counts: BTreeMap<Address, usize>,
     proxies: BTreeMap<Address, Host>,
-    fabric: bool,
+    has_proxy_fabric: bool,
 }
 
 impl Default for Hosts {
@@ -61,25 +61,28 @@ impl Default for Hosts {
 impl Hosts {
     /// Returns the hosts' state before a history's first step.
     pub(super) fn new(history: &History) -> Self {
-        let owned = Address::value_variants()
-            .iter()
-            .filter_map(|address| Some((*address, vec![Owner::plain(address.initial_owner()?)])));
+        let owned = Address::value_variants().iter().filter_map(|address| {
+            Some((
+                *address,
+                vec![Owner::with_defaults(address.initial_owner()?)],
+            ))
+        });
         Self {
             owners: owned.collect(),
             broadcast_counts: BTreeMap::new(),
             proxies: BTreeMap::new(),
-            fabric: history.fabric,
+            has_proxy_fabric: history.has_proxy_fabric,
         }
     }
 
-    pub(super) fn has_fabric(&self) -> bool {
-        self.fabric
+    pub(super) fn has_proxy_fabric(&self) -> bool {
+        self.has_proxy_fabric
     }
 
     /// Returns `owner` as seen from the node. A fabric hides the real host.
-    pub(super) fn visible(&self, owner: Owner) -> Owner {
-        if self.fabric {
-            Owner::plain(FABRIC)
+    pub(super) fn seen_from_node(&self, owner: Owner) -> Owner {
+        if self.has_proxy_fabric {
+            Owner::with_defaults(FABRIC)
         } else {
             owner
         }
@@ -88,8 +91,8 @@ impl Hosts {
     /// Returns the owners that answer requests for `address`. A fabric answers even if the address
     /// is unowned.
     pub(super) fn responders(&self, address: Address) -> Vec<Owner> {
-        if self.fabric {
-            vec![Owner::plain(FABRIC)]
+        if self.has_proxy_fabric {
+            vec![Owner::with_defaults(FABRIC)]
         } else {
             self.owners(address).to_vec()
         }
@@ -112,7 +115,7 @@ impl Hosts {
     /// Returns the proxy that answers requests for `address` but drops its traffic, unless a fabric
     /// hides it.
     pub(super) fn proxy(&self, address: Address) -> Option<Host> {
-        if self.fabric {
+        if self.has_proxy_fabric {
             return None;
         }
         self.proxies.get(&address).copied()
@@ -122,7 +125,7 @@ impl Hosts {
     pub(super) fn receiver(&self, address: Address, destination: Mac) -> Option<Owner> {
         self.owners(address)
             .iter()
-            .map(|owner| self.visible(*owner))
+            .map(|owner| self.seen_from_node(*owner))
             .find(|owner| owner.accepts(address, destination))
     }
 
@@ -133,13 +136,13 @@ impl Hosts {
                 self.owners.insert(address, vec![owner]);
             }
             Step::Balance(address, host) => {
-                self.apply(&Step::Share(address, Owner::plain(host)));
+                self.apply(&Step::Share(address, Owner::with_defaults(host)));
                 self.broadcast_counts.insert(address, 0);
             }
             Step::Proxy(address, host) => {
                 self.proxies.insert(address, host);
             }
-            Step::Drain(address) => {
+            Step::DrainNode(address) => {
                 self.owners.remove(&address);
             }
             Step::Share(address, owner) => {

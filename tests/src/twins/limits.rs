@@ -1,22 +1,18 @@
 //! Decides whether a known limitation explains a difference between the twin labs. Each condition
 //! is as narrow as the recorded data allows.
 //!
-//! A limit only excuses loss for as long as its cause persists, and only [`Limit::MovedBack`]
-//! applies to the source. See docs/contributing/twins.md for the full list.
+//! Each `Limit` is one known limitation. It only excuses loss for as long as its cause persists,
+//! and only [`Limit::MovedBack`] applies to the source. docs/contributing/twins.md lists them all.
 //!
-//! The *source* is the default network's gateway router, the *followers* are the UDNs' routers, and
-//! a *row* is a router's MAC binding. `with` and `without` are the labs with and without the agent.
-//! The agent *heals* a stale MAC by probing for the new one. Its *shared lookup* lets followers use
-//! the source's rows, and a *lease* is a flow that expires unless the agent renews it.
-//! A *stray* frame claims an address that its sender does not own. A *redirect* is a temporary flow
-//! that rewrites an old MAC. The *fan-out* copies ARP and NDP to every gateway router.
+//! `with` is the lab with the agent, and `without` is the baseline lab. A stray frame claims an
+//! address that its sender does not own. docs/contributing/architecture.md defines the other terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{
-    Address, Agent, AgentStep, Form, History, Host, MAX_BUFFERED, MAX_UDNS, MacKind, Owner, SOURCE,
+    Address, Agent, AgentStep, FrameKind, History, Host, MAX_BUFFERED, MAX_UDNS, MacKind, SOURCE,
     Step,
 };
 use super::hosts::Hosts;
@@ -24,17 +20,10 @@ use super::pods::RETRY;
 use super::record::Observation;
 use crate::frames::Mac;
 
-/// Maximum number of probes sent to verify one claim to a node's address: three to each of three
-/// MACs, retried five times if there is no answer.
-const MAX_NODE_PROBES: usize = 3 * 3 * (1 + 5);
-/// Probes per attempt to heal an unresponsive MAC: three unicast and two broadcast.
-const MAX_HEALING_PROBES: usize = 5;
 /// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
 const MAX_HEALING_TIME: Duration = Duration::from_secs(3);
 /// Minimum interval between probes to a responsive MAC.
 const REACHABLE_TIME: Duration = Duration::from_secs(60);
-/// Number of probes sent to check whether an old MAC still responds.
-const MAX_OLD_MAC_PROBES: usize = 3;
 /// Time for the leases to expire after the agent is killed or frozen.
 const LEASE: Duration = Duration::from_secs(4);
 /// The time until a dead agent's redirects expire.
@@ -46,6 +35,8 @@ const MIRROR_GRACE: Duration = Duration::from_secs(8);
 /// Minimum interval between probes for a node's address.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
+type NetworkIndex = u8;
+
 /// A dead MAC, and the MACs that the agent may have replaced it with.
 #[derive(Debug)]
 struct HealedMac {
@@ -56,8 +47,8 @@ struct HealedMac {
 /// State accumulated from earlier steps, used to decide whether a limit applies.
 #[derive(Debug, Default)]
 pub(super) struct LimitTracker {
-    hosts: Hosts,
-    agent: Agent,
+    pub(super) hosts: Hosts,
+    pub(super) agent: Agent,
     /// How long a stale row can survive. OVN may refresh it for one age threshold after the last
     /// packet, and it expires one threshold later.
     row_lifetime: Duration,
@@ -83,13 +74,14 @@ pub(super) struct LimitTracker {
     /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
     non_owner_macs: BTreeMap<Address, Mac>,
     /// Followers that received a proxy's reply because a limit forced them to send a request.
-    proxied_followers: BTreeMap<(Address, u8), Limit>,
+    proxied_followers: BTreeMap<(Address, NetworkIndex), Limit>,
     /// Node addresses that another host has owned or claimed.
-    contested_addresses: BTreeSet<Address>,
+    pub(super) contested_addresses: BTreeSet<Address>,
     /// Addresses used while steering was active.
     steered_addresses: BTreeSet<Address>,
-    /// When pods last started sending to a MAC that is valid but returns no traffic, per address.
-    probed_at: BTreeMap<Address, Duration>,
+    /// When the agent last had reason to probe each address, because pods sent to a valid MAC that
+    /// returned no traffic.
+    pub(super) probed_at: BTreeMap<Address, Duration>,
 }
 
 impl LimitTracker {
@@ -107,10 +99,11 @@ impl LimitTracker {
         if matches!(self.agent, Agent::Running | Agent::Dead) {
             self.steered_addresses.extend(step.address());
         }
-        if let (Agent::Dead | Agent::Expired, Step::Talk(address, ..)) = (self.agent, step) {
+        if let (Agent::Dead | Agent::Expired, Step::PingFor(address, ..)) = (self.agent, step) {
             self.unmirrored_addresses.insert(*address);
         }
-        // Behind a fabric, a change of owner does not change the visible MAC.
+        // If the switch fabric answers every request with its own MAC, the node sees no change of
+        // owner.
         let changes_owner = matches!(
             step,
             Step::Move(..)
@@ -118,31 +111,32 @@ impl LimitTracker {
                 | Step::Balance(..)
                 | Step::Leave(..)
                 | Step::Dispute(..)
-                | Step::Stray(..)
+                | Step::SendAsNonOwner(..)
                 | Step::Proxy(..)
         );
-        if self.hosts.has_fabric() && changes_owner {
+        if self.hosts.has_proxy_fabric() && changes_owner {
             return;
         }
 
         if let Step::Move(address, _)
         | Step::Share(address, _)
         | Step::Dispute(address, ..)
-        | Step::Stray(address, ..)
+        | Step::SendAsNonOwner(address, ..)
         | Step::Proxy(address, _) = *step
             && address.is_peer()
         {
             self.contested_addresses.insert(address);
         }
-        if let Step::Send(address, ..) | Step::Stray(address, ..) | Step::Dispute(address, ..) =
-            *step
+        if let Step::Send(address, ..)
+        | Step::SendAsNonOwner(address, ..)
+        | Step::Dispute(address, ..) = *step
         {
             self.last_claim_at.insert(address, with.at);
         }
 
         match *step {
             Step::Agent(step) => self.record_agent_step(step, with.at),
-            Step::Stray(address, host, _) | Step::Proxy(address, host) => {
+            Step::SendAsNonOwner(address, host, _) | Step::Proxy(address, host) => {
                 self.non_owner_macs.insert(address, host.mac());
             }
             Step::Move(address, _) => {
@@ -154,27 +148,19 @@ impl LimitTracker {
                 self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
-            Step::Send(address, host, form)
-                if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
+            Step::Send(address, host, kind)
+                if kind != FrameKind::Probe && self.hosts.owner(address, host).is_some() =>
             {
-                self.record_claim(address, form, with.at);
+                self.record_claim(address, kind, with.at);
             }
-            Step::Dispute(address, ..) => self.record_claim(address, Form::Announcement, with.at),
-            Step::Ping(address, ref networks, _) | Step::Talk(address, ref networks, _)
-                if !with.on_demand || address.is_gateway() =>
+            Step::Dispute(address, ..) => {
+                self.record_claim(address, FrameKind::Announcement, with.at)
+            }
+            // With `--mirror asked`, only the gateway's row is copied in advance.
+            Step::Ping(address, ref networks, _) | Step::PingFor(address, ref networks, _)
+                if !with.mirrors_on_demand || address.is_gateway() =>
             {
-                // Look for a follower that uses a stale copy of the source's MAC, whereas in the
-                // baseline it has no row and would send a request. A copy may outlive its original.
-                let source_mac = without.rows.get(&SOURCE);
-                let mut copies = networks
-                    .iter()
-                    .filter(|network| **network != SOURCE && !without.rows.contains_key(network))
-                    .filter_map(|network| self.mac_in_use(with, *network))
-                    .filter(|mac| self.non_owner_macs.get(&address) != Some(mac))
-                    .filter(|mac| source_mac.is_none_or(|source_mac| source_mac == mac));
-                if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
-                    self.stale_copies.insert(address, mac);
-                }
+                self.record_stale_copy(address, networks.iter().copied(), without, with);
             }
             _ => {}
         }
@@ -186,6 +172,28 @@ impl LimitTracker {
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
             self.missed_updates.extend(with.requests.keys().flatten());
+        }
+    }
+
+    /// Records a stale MAC that a follower has copied from the source. Without the agent, that
+    /// follower has no row and sends a request instead.
+    fn record_stale_copy(
+        &mut self,
+        address: Address,
+        networks: impl Iterator<Item = u8>,
+        without: &Observation,
+        with: &Observation,
+    ) {
+        let source_mac = without.rows.get(&SOURCE);
+        let followers_without_row =
+            networks.filter(|network| *network != SOURCE && !without.rows.contains_key(network));
+        // A copy has the source's MAC, unless the source's row has already expired.
+        let mut copies = followers_without_row
+            .filter_map(|network| self.mac_in_use(with, network))
+            .filter(|mac| self.non_owner_macs.get(&address) != Some(mac))
+            .filter(|mac| source_mac.is_none_or(|source_mac| source_mac == mac));
+        if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
+            self.stale_copies.insert(address, mac);
         }
     }
 
@@ -208,10 +216,8 @@ impl LimitTracker {
 
     /// Notes that the agent may have healed `address` if the baseline's pods sent to a dead MAC.
     fn record_healing(&mut self, address: Address, without: &Observation) {
-        let mut macs_in_use = without
-            .echoes
-            .keys()
-            .filter_map(|network| without.rows.get(network));
+        let pinging_networks = without.echoes.keys();
+        let mut macs_in_use = pinging_networks.filter_map(|network| without.rows.get(network));
         if self.agent == Agent::Running
             && let Some(dead_mac) = macs_in_use.find(|mac| !self.hosts.accepts(address, **mac))
         {
@@ -243,7 +249,8 @@ impl LimitTracker {
                 with,
             };
             if let Some(limit) = self.limit_for_proxy_request(&pings) {
-                // The fan-out delivers the proxy's reply to every router.
+                // A running agent returns the reply only to the router that sent the request.
+                // Otherwise, ovnkube-node's flows copy it to every router.
                 let recipients = match self.agent {
                     Agent::Running => network..=network,
                     _ => 1..=MAX_UDNS,
@@ -255,11 +262,11 @@ impl LimitTracker {
     }
 
     /// Records whether the followers saw a frame in which a host claims `address`.
-    fn record_claim(&mut self, address: Address, form: Form, at: Duration) {
-        // The fan-out does not deliver NS, or requests for the node's address, to UDN routers.
-        let reaches_all_routers = match form {
-            Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
-            Form::RequestForOther => !address.is_ipv6(),
+    fn record_claim(&mut self, address: Address, kind: FrameKind, at: Duration) {
+        // ovnkube-node's flows give UDN routers neither NS nor requests for the node's address.
+        let reaches_all_routers = match kind {
+            FrameKind::RequestForNode | FrameKind::UnicastRequest | FrameKind::Probe => false,
+            FrameKind::RequestForOther => !address.is_ipv6(),
             _ => true,
         };
         let is_flooded = reaches_all_routers && at >= self.lease_end;
@@ -296,7 +303,7 @@ impl LimitTracker {
             self.excuse_static_binding(pings),
             self.excuse_own_request(pings),
             self.excuse_missed_frame(pings),
-            self.excuse_unchecked_stray(pings),
+            self.excuse_shared_stray_mac(pings),
             self.excuse_no_resolver(pings),
         ];
         excuses
@@ -321,10 +328,15 @@ impl LimitTracker {
         let can_be_corrected =
             self.agent == Agent::Running && pings.with.rows.get(&SOURCE).is_some_and(is_valid);
         let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
-        (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.excuse_for(outage))
+        if is_stale_copy && !can_be_corrected {
+            Some(Limit::SilentMove.excuse_for(outage))
+        } else {
+            None
+        }
     }
 
-    /// Excuses a healed router after the address has returned, unannounced, to its old MAC.
+    /// Excuses a router that the agent switched to a new MAC, if the address then moved back to its
+    /// old MAC without an announcement.
     fn excuse_moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let HealedMac {
             replaced,
@@ -336,7 +348,11 @@ impl LimitTracker {
             && !self.hosts.accepts(pings.address, mac)
             && self.unannounced.contains(&pings.address);
         let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
-        has_moved_back.then(|| Limit::MovedBack.excuse_for(outage))
+        if has_moved_back {
+            Some(Limit::MovedBack.excuse_for(outage))
+        } else {
+            None
+        }
     }
 
     /// Returns the time the agent needs to heal a stale MAC. A MAC that still answers probes is
@@ -353,49 +369,6 @@ impl LimitTracker {
         let until_next_probe =
             probed_at.map_or(Duration::ZERO, |at| pings.time_until(*at + REACHABLE_TIME));
         MAX_HEALING_TIME + until_next_probe
-    }
-
-    /// Returns how many healing probes this step's traffic may trigger. None are allowed if the MAC
-    /// in use responds.
-    pub(super) fn allowed_healing_probes(
-        &mut self,
-        step: &Step,
-        address: Address,
-        with: &Observation,
-    ) -> usize {
-        if matches!(self.agent, Agent::Absent | Agent::Paused) {
-            return 0;
-        }
-        let last_lost_ping_at = with
-            .echoes
-            .values()
-            .flatten()
-            .flatten()
-            .filter(|echo| echo.answered.is_none())
-            .map(|echo| echo.sent)
-            .max();
-        let last_loss_at = match *step {
-            Step::Connect(.., seconds) => Some(Duration::from_secs(seconds.into())),
-            Step::Ping(..) | Step::Talk(..) => last_lost_ping_at,
-            _ => return 0,
-        };
-
-        let owners = self.hosts.responders(address);
-        let sends_from_other_mac = owners
-            .iter()
-            .any(|owner| owner.mac_for(address) != owner.host.mac());
-        let is_filtered = matches!(step, Step::Connect(..))
-            || (self.hosts.has_fabric() && last_loss_at.is_some());
-        if sends_from_other_mac || is_filtered {
-            self.probed_at.insert(address, with.at);
-        }
-
-        match last_loss_at {
-            // Allow one attempt, plus another for every two seconds of loss.
-            Some(lost_at) => MAX_HEALING_PROBES * (1 + (lost_at.as_secs() / 2) as usize),
-            None if sends_from_other_mac => 1,
-            None => 0,
-        }
     }
 
     /// Excuses a static binding for a node's address that is stale or is still being verified.
@@ -434,7 +407,11 @@ impl LimitTracker {
         }
         let limit = self.limit_for_extra_requests(pings)?;
         let overflows_buffer = pings.with.connections(pings.network).len() > MAX_BUFFERED.into();
-        overflows_buffer.then(|| limit.excuse_for(RETRY))
+        if overflows_buffer {
+            Some(limit.excuse_for(RETRY))
+        } else {
+            None
+        }
     }
 
     /// Excuses a follower row or redirect that is stale because the update arrived while the agent
@@ -450,22 +427,27 @@ impl LimitTracker {
             return Some(Limit::AgentDead.excuse_for(self.until_expiry(pings)));
         }
         let outage = pings.time_until(self.agent_changed_at + REDIRECT_TIMEOUT);
-        pings
-            .with
-            .redirected
-            .then(|| Limit::AgentDead.excuse_for(outage))
+        if pings.with.redirected {
+            Some(Limit::AgentDead.excuse_for(outage))
+        } else {
+            None
+        }
     }
 
     /// Excuses a follower that picks up a stray frame's MAC from the source through a dead agent's
     /// shared lookup.
-    fn excuse_unchecked_stray(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    fn excuse_shared_stray_mac(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let stray = *self.non_owner_macs.get(&pings.address)?;
         let is_shared = pings.bound_mac_with_agent().is_none()
             && self.mac_in_use(pings.with, pings.network) == Some(stray);
-        let is_unchecked = self.agent != Agent::Running
+        let arrived_after_agent_stopped = self.agent != Agent::Running
             && *self.last_claim_at.get(&pings.address)? >= self.agent_changed_at;
         let outage = pings.time_until(self.agent_changed_at + LOOKUP_TIMEOUT);
-        (is_shared && is_unchecked).then(|| Limit::AgentDead.excuse_for(outage))
+        if is_shared && arrived_after_agent_stopped {
+            Some(Limit::AgentDead.excuse_for(outage))
+        } else {
+            None
+        }
     }
 
     /// Excuses a follower that resolves a neighbour through a dead agent's flows.
@@ -496,27 +478,8 @@ impl LimitTracker {
         self.limit_for_extra_requests(pings)
     }
 
-    /// Returns how many requests in this step can be attributed to node probes, per address.
-    pub(super) fn allowed_node_probes(
-        &self,
-        step: &Step,
-        with: &Observation,
-    ) -> Vec<(Address, usize)> {
-        let claims = match step {
-            Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
-            _ => 1,
-        };
-        let probes = |address: &Address| {
-            with.requests_for(Some(*address))
-                .min(claims * MAX_NODE_PROBES)
-        };
-        self.contested_addresses
-            .iter()
-            .map(|address| (*address, probes(address)))
-            .collect()
-    }
-
     /// Returns the virtual-MAC addresses whose rows were written by an agent that no longer runs.
+    /// These rows expire at different times, which causes extra requests.
     pub(super) fn addresses_with_staggered_rows(&self) -> impl Iterator<Item = Address> {
         self.steered_addresses.iter().copied().filter(|address| {
             let mut owners = self.hosts.responders(*address).into_iter();
@@ -524,62 +487,18 @@ impl LimitTracker {
         })
     }
 
-    /// How many probes of an old MAC a step may cause.
-    pub(super) fn allowed_old_mac_probes(
-        &self,
-        step: &Step,
-        address: Address,
-        with: &Observation,
-    ) -> usize {
-        let is_request = |form| match form {
-            Form::RequestForNode | Form::UnicastRequest => true,
-            Form::RequestForOther => address.is_ipv6(),
-            _ => false,
-        };
-        let has_resolving_follower = with
-            .echoes
-            .keys()
-            .any(|network| *network != SOURCE && !with.rows.contains_key(network));
-        let senders = match *step {
-            Step::Send(_, host, form) if is_request(form) => self
-                .hosts
-                .owner(address, host)
-                .into_iter()
-                .collect::<Vec<_>>(),
-            Step::Stray(_, host, form) if is_request(form) => vec![Owner::plain(host)],
-            _ if with.on_demand && has_resolving_follower => {
-                let proxy = self.hosts.proxy(address).map(Owner::plain);
-                self.hosts
-                    .responders(address)
-                    .into_iter()
-                    .chain(proxy)
-                    .collect::<Vec<_>>()
-            }
-            _ => return 0,
-        };
-        let has_new_mac = senders
-            .into_iter()
-            .map(|sender| self.hosts.visible(sender).mac_for(address))
-            .any(|mac| with.rows.values().any(|old| *old != mac));
-        if has_new_mac && self.agent == Agent::Running {
-            MAX_OLD_MAC_PROBES
-        } else {
-            0
-        }
-    }
-
     /// Returns the limit, if any, that made a network send more requests than in the baseline.
     pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         let lacks_row =
             pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();
-        let lacks_steered_row = lacks_row && self.steered_addresses.contains(&pings.address);
-        if !lacks_steered_row || pings.network == SOURCE {
+        if !lacks_row || !self.steered_addresses.contains(&pings.address) || pings.network == SOURCE
+        {
             None
         } else if self.missed_updates.contains(&pings.address) {
             Some(Limit::AgentDead)
         } else if pings.address.is_gateway() {
             None
-        } else if pings.with.on_demand {
+        } else if pings.with.mirrors_on_demand {
             Some(Limit::OnDemand)
         } else {
             let is_left_without_binding = match self.agent {

@@ -6,6 +6,7 @@
 //! a history on real OVN.
 
 mod agent;
+mod allowed_probes;
 mod campaign;
 mod command;
 mod control;

@@ -1,8 +1,9 @@
 //! Builds the ARP, NDP and ICMP frames sent by the simulated hosts, including their replies to
 //! frames from the node.
 //!
-//! Histories refer to hosts by symbolic addresses. A *block* is a symbolic address that stands for
-//! many IPs, its *members*.
+//! A test scenario (a `History`) uses symbolic addresses such as `Gateway4` instead of IPs. The
+//! host that has an address is its *owner*. A *block* is a symbolic address that stands for many
+//! IPs, its *members*.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,14 +12,14 @@ use etherparse::{
     Icmpv4Type, Icmpv6Type, LinkSlice, NetSlice, PacketBuilder, SlicedPacket, TransportSlice,
 };
 
-use super::history::{Address, Form, Owner, Reply};
+use super::history::{Address, FrameKind, Owner, Reply};
 use super::hosts::Hosts;
 use crate::frames::ethernet::multicast_mac;
 use crate::frames::ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, solicited_node};
 use crate::frames::{Arp, BROADCAST, EthernetFrame, Mac, Ndp, arp};
 use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
 
-/// The unowned targets for [`Form::RequestForOther`].
+/// The targets of [`FrameKind::RequestForOther`]. No host has these addresses.
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
 
@@ -31,11 +32,11 @@ const NOISY_HOSTS: u32 = 32;
 /// Maps symbolic addresses to IPs. Each run uses different IPs so that buffered packets,
 /// connections and neighbour entries from the previous run cannot affect it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Numbering {
+pub(super) struct AddressPlan {
     run: u8,
 }
 
-impl Numbering {
+impl AddressPlan {
     pub(super) fn next(self) -> Self {
         // Wrap around so that the third IPv4 octets of addresses (10 to 129) and blocks (130 to
         // 249) never overlap.
@@ -113,13 +114,18 @@ impl Numbering {
     }
 
     /// Builds an owner's unsolicited frames, one for each member of the address.
-    pub(super) fn unsolicited(self, address: Address, owner: Owner, form: Form) -> Vec<Vec<u8>> {
+    pub(super) fn unsolicited_frames(
+        self,
+        address: Address,
+        owner: Owner,
+        kind: FrameKind,
+    ) -> Vec<Vec<u8>> {
         let mac = owner.mac_for(address);
         address
-            .members()
+            .ip_indexes()
             .map(|nth| match self.member(address, nth) {
-                IpAddr::V4(ip) => unsolicited_arp(ip, mac, form),
-                IpAddr::V6(ip) => unsolicited_ndp(ip, mac, owner, form),
+                IpAddr::V4(ip) => unsolicited_arp(ip, mac, kind),
+                IpAddr::V6(ip) => unsolicited_ndp(ip, mac, owner, kind),
             })
             .map(|frame| sent_by(owner, frame))
             .collect()
@@ -145,7 +151,7 @@ impl Numbering {
     }
 
     /// Returns the hosts' response to a frame from the node.
-    pub(super) fn react(self, hosts: &mut Hosts, frame: &[u8]) -> Option<Reaction> {
+    pub(super) fn simulate_response(self, hosts: &mut Hosts, frame: &[u8]) -> Option<Reaction> {
         let packet = SlicedPacket::from_ethernet(frame).ok()?;
         let Some(LinkSlice::Ethernet2(link)) = &packet.link else {
             return None;
@@ -178,7 +184,7 @@ impl Numbering {
         let proxy_reply = hosts
             .proxy(address)
             .filter(|proxy| destination_mac.is_multicast() || destination_mac == proxy.mac())
-            .and_then(|proxy| reply(address, Owner::plain(proxy), sender, target));
+            .and_then(|proxy| reply(address, Owner::with_defaults(proxy), sender, target));
         Some(Reaction::Request {
             target: Some(address),
             owner_replies: replies,
@@ -204,8 +210,9 @@ pub(super) enum Reaction {
 /// Builds the `nth` broadcast request between hosts that are unrelated to the node. Every fourth is
 /// an NS.
 pub(super) fn noise(nth: u32) -> Vec<u8> {
-    let host = |index: u32| 1 + (index % NOISY_HOSTS).to_le_bytes()[0];
+    let host = |index: u32| 1 + u8::try_from(index % NOISY_HOSTS).unwrap_or_default();
     let sender = host(nth);
+    // The offset makes the target a different host from the sender.
     let target = host(nth + 7);
     let mac = Mac([0x02, 0, 0, 0, 0x0b, sender]);
     if !sender.is_multiple_of(4) {
@@ -227,33 +234,35 @@ fn sent_by(owner: Owner, frame: EthernetFrame) -> Vec<u8> {
     EthernetFrame { source, ..frame }.to_bytes()
 }
 
-fn unsolicited_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
+fn unsolicited_arp(ip: Ipv4Addr, mac: Mac, kind: FrameKind) -> EthernetFrame {
     let reply = Arp::reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
-    match form {
-        Form::Announcement | Form::NoOverride | Form::NoLinkLayer => {
+    match kind {
+        // ARP has no override flag or link-layer option to leave out.
+        FrameKind::Announcement | FrameKind::NoOverride | FrameKind::NoLinkLayer => {
             Arp::announcement(mac, ip).frame(BROADCAST)
         }
-        Form::GratuitousReply => Arp::reply(mac, ip, mac, ip).frame(BROADCAST),
-        Form::BroadcastReply => reply.frame(BROADCAST),
-        Form::UnicastReply => reply.frame(BRIDGE_MAC),
-        Form::Probe => Arp::probe(mac, ip).frame(BROADCAST),
-        Form::RequestForNode => Arp::request(mac, ip, NODE_IPV4).frame(BROADCAST),
-        Form::UnicastRequest => Arp::request(mac, ip, NODE_IPV4).frame(BRIDGE_MAC),
-        Form::RequestForOther => Arp::request(mac, ip, OTHER_IPV4).frame(BROADCAST),
+        FrameKind::GratuitousReply => Arp::reply(mac, ip, mac, ip).frame(BROADCAST),
+        FrameKind::BroadcastReply => reply.frame(BROADCAST),
+        FrameKind::UnicastReply => reply.frame(BRIDGE_MAC),
+        FrameKind::Probe => Arp::probe(mac, ip).frame(BROADCAST),
+        FrameKind::RequestForNode => Arp::request(mac, ip, NODE_IPV4).frame(BROADCAST),
+        FrameKind::UnicastRequest => Arp::request(mac, ip, NODE_IPV4).frame(BRIDGE_MAC),
+        FrameKind::RequestForOther => Arp::request(mac, ip, OTHER_IPV4).frame(BROADCAST),
     }
 }
 
-fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFrame {
+fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, kind: FrameKind) -> EthernetFrame {
     let announcement = Ndp::unsolicited_advertisement(ip, mac);
     let solicit = |target| (Ndp::solicitation(target, mac), ip, solicited_node(target));
-    let (message, from, to) = match form {
-        Form::Announcement | Form::BroadcastReply => (announcement, ip, ALL_NODES),
-        Form::GratuitousReply => {
+    let (message, from, to) = match kind {
+        FrameKind::Announcement | FrameKind::BroadcastReply => (announcement, ip, ALL_NODES),
+        // NDP has no gratuitous reply, so this kind is an NA from a link-local address.
+        FrameKind::GratuitousReply => {
             let link_local = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa, owner.host.0.into());
             (announcement, link_local, ALL_NODES)
         }
-        Form::UnicastReply => (announcement, ip, NODE_IPV6),
-        Form::NoOverride => {
+        FrameKind::UnicastReply => (announcement, ip, NODE_IPV6),
+        FrameKind::NoOverride => {
             // The first four bytes hold the flags, which are all cleared.
             let body = [[0; 4].as_slice(), &ip.octets()].concat();
             let message = Ndp {
@@ -262,15 +271,15 @@ fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> Ethernet
             };
             (message, ip, ALL_NODES)
         }
-        Form::NoLinkLayer => (without_options(announcement), ip, ALL_NODES),
-        Form::Probe => (
+        FrameKind::NoLinkLayer => (without_options(announcement), ip, ALL_NODES),
+        FrameKind::Probe => (
             without_options(Ndp::solicitation(ip, mac)),
             Ipv6Addr::UNSPECIFIED,
             solicited_node(ip),
         ),
-        Form::RequestForNode => solicit(NODE_IPV6),
-        Form::UnicastRequest => (Ndp::solicitation(NODE_IPV6, mac), ip, NODE_IPV6),
-        Form::RequestForOther => solicit(OTHER_IPV6),
+        FrameKind::RequestForNode => solicit(NODE_IPV6),
+        FrameKind::UnicastRequest => (Ndp::solicitation(NODE_IPV6, mac), ip, NODE_IPV6),
+        FrameKind::RequestForOther => solicit(OTHER_IPV6),
     };
     ndp_frame(&message, mac, from, to)
 }
@@ -323,6 +332,7 @@ fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Opti
                 Reply::UnicastReplies => (solicited, sender),
                 // RFC 4861, 7.1.2: the solicited flag is invalid in a multicast.
                 Reply::BroadcastReplies => (Ndp::unsolicited_advertisement(ip, mac), ALL_NODES),
+                // The NA omits the target link-layer address option.
                 Reply::BareReplies => (without_options(solicited), sender),
             };
             ndp_frame(&message, mac, ip, to)
@@ -367,23 +377,27 @@ fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frames::{arp_announcement, arp_reply, who_has};
+    use crate::frames::{arp_announcement, arp_reply, broadcast_arp_request};
     use crate::twins::history::{History, Host, Step};
+    use crate::twins::hosts::FABRIC;
 
-    const NUMBERING: Numbering = Numbering { run: 0 };
+    const ADDRESS_PLAN: AddressPlan = AddressPlan { run: 0 };
+    // The initial owners of `Gateway4` and `Peer4`.
+    const GATEWAY_HOST: Host = Host(1);
+    const PEER_HOST: Host = Host(2);
 
     fn react(frame: &[u8]) -> Option<Reaction> {
-        NUMBERING.react(&mut Hosts::default(), frame)
+        ADDRESS_PLAN.simulate_response(&mut Hosts::default(), frame)
     }
 
     #[test]
     fn host_only_answers_requests_to_broadcast_or_own_mac() {
         let request = Arp::request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
-        let reply = arp_reply(Host(1).mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+        let reply = arp_reply(GATEWAY_HOST.mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
         for (to, replies) in [
             (BROADCAST, vec![reply.clone()]),
-            (Host(1).mac(), vec![reply]),
-            (Host(2).mac(), vec![]),
+            (GATEWAY_HOST.mac(), vec![reply]),
+            (PEER_HOST.mac(), vec![]),
         ] {
             let expected = Reaction::Request {
                 target: Some(Address::Gateway4),
@@ -398,7 +412,7 @@ mod tests {
     fn ping_to_wrong_mac_is_dropped() {
         let echo = |host: Host| {
             let mut frame = Vec::new();
-            let peer = NUMBERING.ipv4(Address::Peer4);
+            let peer = ADDRESS_PLAN.ipv4(Address::Peer4);
             PacketBuilder::ethernet2(BRIDGE_MAC.0, host.mac().0)
                 .ipv4(NODE_IPV4.octets(), peer.octets(), 63)
                 .icmpv4_echo_request(1, 1)
@@ -406,18 +420,23 @@ mod tests {
                 .unwrap();
             react(&frame)
         };
-        assert!(matches!(echo(Host(2)), Some(Reaction::Echo(_))));
-        assert_eq!(echo(Host(1)), None);
+        assert!(matches!(echo(PEER_HOST), Some(Reaction::Echo(_))));
+        assert_eq!(echo(GATEWAY_HOST), None);
     }
 
     #[test]
     fn fabric_answers_all_requests_and_only_accepts_own_mac() {
+        // In this scenario, the network fabric answers every request with its own MAC, even for
+        // an address that no host owns.
         let mut hosts = Hosts::new(&"fabric".parse::<History>().unwrap());
-        let vacant = NUMBERING.ipv4(Address::A4);
-        let fabric = Host(9).mac();
+        let vacant = ADDRESS_PLAN.ipv4(Address::A4);
+        let fabric = FABRIC.mac();
         let reply = arp_reply(fabric, vacant, BRIDGE_MAC, NODE_IPV4);
         assert_eq!(
-            NUMBERING.react(&mut hosts, &who_has(BRIDGE_MAC, NODE_IPV4, vacant)),
+            ADDRESS_PLAN.simulate_response(
+                &mut hosts,
+                &broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, vacant)
+            ),
             Some(Reaction::Request {
                 target: Some(Address::A4),
                 owner_replies: vec![reply],
@@ -425,23 +444,27 @@ mod tests {
             })
         );
         assert!(hosts.accepts(Address::Peer4, fabric));
-        assert!(!hosts.accepts(Address::Peer4, Host(2).mac()));
+        assert!(!hosts.accepts(Address::Peer4, PEER_HOST.mac()));
         assert!(!hosts.accepts(Address::A4, fabric));
     }
 
     #[test]
     fn balanced_hosts_alternate_replies_and_accept_traffic() {
         let mut hosts = Hosts::default();
-        hosts.apply(&Step::Balance(Address::Gateway4, Host(2)));
-        let request = who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
-        for host in [2, 1, 2].map(Host) {
+        // Two hosts now share the gateway's address and take turns answering, as in GLBP.
+        hosts.apply(&Step::Balance(Address::Gateway4, PEER_HOST));
+        let request = broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
+        for host in [PEER_HOST, GATEWAY_HOST, PEER_HOST] {
             let reply = arp_reply(host.mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
             let expected = Reaction::Request {
                 target: Some(Address::Gateway4),
                 owner_replies: vec![reply],
                 proxy_reply: None,
             };
-            assert_eq!(NUMBERING.react(&mut hosts, &request), Some(expected));
+            assert_eq!(
+                ADDRESS_PLAN.simulate_response(&mut hosts, &request),
+                Some(expected)
+            );
             assert!(hosts.accepts(Address::Gateway4, host.mac()));
         }
     }
@@ -449,15 +472,17 @@ mod tests {
     #[test]
     fn member_ips_map_back_to_their_block() {
         for block in [Address::Block4, Address::Block6] {
-            let mut members = block.members().map(|nth| NUMBERING.member(block, nth));
-            assert!(members.all(|ip| NUMBERING.address_of(ip) == Some(block)));
-            assert_eq!(NUMBERING.destinations(block).len(), 16);
+            let mut members = block
+                .ip_indexes()
+                .map(|nth| ADDRESS_PLAN.member(block, nth));
+            assert!(members.all(|ip| ADDRESS_PLAN.address_of(ip) == Some(block)));
+            assert_eq!(ADDRESS_PLAN.destinations(block).len(), 16);
         }
     }
 
     #[test]
     fn requests_are_recorded_but_announcements_are_ignored() {
-        let stray = who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
+        let stray = broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
         assert_eq!(
             react(&stray),
             Some(Reaction::Request {

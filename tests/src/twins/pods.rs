@@ -45,7 +45,7 @@ impl Pace {
 
     /// The pace of a `talk` step: five pings per second. This stays below OVN's rate limit of 25
     /// per second even if no router has a MAC binding.
-    pub(super) fn talk(seconds: u8) -> Self {
+    pub(super) fn continuous(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
             count: 5 * u32::from(seconds),

@@ -24,7 +24,8 @@ pub(super) struct Observation {
     pub(super) at: Duration,
     /// For a node address, the MAC in its static binding when the pings started.
     pub(super) static_mac: Option<Mac>,
-    /// The same step in the [control](super::control), if one was played.
+    /// The same step in the [control](super::control) run, if there was one. That run checks
+    /// whether a loss also occurs without the agent.
     pub(super) control: Option<Box<Observation>>,
     /// Each network's `MAC_Binding` for the address before the step ran. For a block of
     /// addresses, this is the binding of the last one.
@@ -39,7 +40,7 @@ pub(super) struct Observation {
     /// Total time the lab's threads spent waiting for a CPU during the pings.
     pub(super) stall: Duration,
     /// Whether an agent has steered with `--mirror asked`, which copies rows only on demand.
-    pub(super) on_demand: bool,
+    pub(super) mirrors_on_demand: bool,
     /// Whether an agent has steered with `--mirror auto`, in which routers share one router's rows.
     pub(super) shared_lookup: bool,
     /// Whether redirect flows were installed when the pings started.

@@ -39,7 +39,8 @@ fn reduce(
         Some(is_reproduced)
     };
 
-    // Try without each address, without OVN's timers, and without the fabric.
+    // Try without each address, then with the default age threshold and no waits, and then without
+    // a fabric that proxies the hosts.
     for address in history.addresses() {
         let candidate = history.filter_steps(|_, step| step.address() != Some(address));
         if !candidate.addresses().is_empty() {
@@ -52,7 +53,7 @@ fn reduce(
     };
     try_candidate(history, candidate)?;
     let candidate = History {
-        fabric: false,
+        has_proxy_fabric: false,
         ..history.clone()
     };
     try_candidate(history, candidate)?;
@@ -119,7 +120,7 @@ fn simpler_variants(step: &Step) -> Vec<Step> {
     };
     // Reset either the kind of MAC or the reply style to its default.
     let simpler_owners = |owner: Owner| {
-        let plain = Owner::plain(owner.host);
+        let plain = Owner::with_defaults(owner.host);
         [
             Owner {
                 mac: plain.mac,
@@ -146,11 +147,11 @@ fn simpler_variants(step: &Step) -> Vec<Step> {
                 .chain(subsets.map(|networks| Step::Ping(address, networks, connections)))
                 .collect()
         }
-        Step::Age(address, ref networks) => without_one_network(networks)
+        Step::ExpireRows(address, ref networks) => without_one_network(networks)
             .into_iter()
-            .map(|networks| Step::Age(address, networks))
+            .map(|networks| Step::ExpireRows(address, networks))
             .collect(),
-        Step::Talk(address, ref networks, _) => vec![Step::Ping(address, networks.clone(), 1)],
+        Step::PingFor(address, ref networks, _) => vec![Step::Ping(address, networks.clone(), 1)],
         _ => Vec::new(),
     }
 }
@@ -159,7 +160,9 @@ fn simpler_variants(step: &Step) -> Vec<Step> {
 mod tests {
     use super::*;
 
-    const LONG: &str = "threshold 5; move b6 h1; agent start; ping b6 1; move a4 h2; wait 7; age a4 0,1; \
+    /// `a4` is an IPv4 address, `b6` an IPv6 address, and `h1` to `h3` are hosts. `ping a4 0-3 x3`
+    /// makes three connections to `a4` from each of the networks 0 to 3.
+    const LONG_HISTORY: &str = "threshold 5; move b6 h1; agent start; ping b6 1; move a4 h2; wait 7; age a4 0,1; \
                         move a4 h3 multicast-mac broadcast-replies; replace-flows; send a4 h3 announcement; \
                         agent kill; agent start; ping b6 0; ping a4 0-3 x3";
 
@@ -175,7 +178,7 @@ mod tests {
 
     #[test]
     fn shrinking_removes_irrelevant_steps() {
-        let short = shrink(LONG.parse().unwrap(), |history| {
+        let short = shrink(LONG_HISTORY.parse().unwrap(), |history| {
             Some(multicast_is_lost(history))
         });
         assert_eq!(
@@ -186,7 +189,7 @@ mod tests {
 
     #[test]
     fn timeout_returns_shortest_history_so_far() {
-        let long: History = LONG.parse().unwrap();
+        let long: History = LONG_HISTORY.parse().unwrap();
         let mut runs = 0;
         let short = shrink(long.clone(), |history| {
             runs += 1;

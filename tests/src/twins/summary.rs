@@ -3,9 +3,9 @@
 //! A *history* is a scripted sequence of network events. A *campaign* runs many histories on two
 //! labs, one with the agent and a baseline without it.
 //!
-//! A *difference* is a way in which the lab with the agent did worse that no *limit* (a known
-//! limitation of the agent) explains. It is *confirmed* if reruns reproduce it. A *control* is an
-//! extra baseline run that checks whether the default network's loss also occurs without the agent.
+//! A *limit* is a known limitation of the agent. If the lab with the agent does worse and no limit
+//! explains it, that is a *difference*. It is *confirmed* if reruns reproduce it. If the default
+//! network loses packets, a *control run* checks whether it also loses them without the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ use super::excuse::Limit;
 use super::history::History;
 use super::judge::Difference;
 use super::node::Mode;
-use super::text::word as value_name;
+use super::text::value_name;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
@@ -53,7 +53,7 @@ pub struct Outcome {
     /// The mode that was compared against the baseline.
     pub mode: Mode,
     /// The known limits hit during the first run.
-    pub limits: BTreeSet<Limit>,
+    pub known_limits: BTreeSet<Limit>,
     /// Number of steps whose pings started while the agent's flows were rewriting an old MAC.
     pub redirected_steps: usize,
     /// The earliest difference in the first run, whether or not it was confirmed.
@@ -91,7 +91,7 @@ impl fmt::Display for Outcome {
                 if self.has_control {
                     write!(f, ", needed a control run")?;
                 }
-                for limit in &self.limits {
+                for limit in &self.known_limits {
                     write!(f, ", hit the known limit {}", value_name(limit))?;
                 }
                 Ok(())
@@ -168,7 +168,7 @@ impl fmt::Display for Summary {
                 .sum();
 
             let mut limit_counts: BTreeMap<Limit, usize> = BTreeMap::new();
-            for limit in outcomes.iter().flat_map(|outcome| &outcome.limits) {
+            for limit in outcomes.iter().flat_map(|outcome| &outcome.known_limits) {
                 *limit_counts.entry(*limit).or_default() += 1;
             }
             let limits = limit_counts

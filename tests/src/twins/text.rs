@@ -1,5 +1,5 @@
-//! Parses and formats histories as text, as used by `--replay`. Steps are separated by newlines or
-//! semicolons.
+//! Parses and formats a history, the sequence of steps that a test runs, as text for `--replay`.
+//! Steps are separated by newlines or semicolons.
 
 use std::fmt;
 use std::str::{FromStr, SplitWhitespace};
@@ -13,7 +13,7 @@ use super::history::{
 };
 
 /// Returns the keyword for an enum variant.
-pub(super) fn word(value: &impl ValueEnum) -> String {
+pub(super) fn value_name(value: &impl ValueEnum) -> String {
     value
         .to_possible_value()
         .map(|word| word.get_name().to_owned())
@@ -36,7 +36,7 @@ fn format_networks(networks: &Networks) -> String {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&word(self))
+        f.write_str(&value_name(self))
     }
 }
 
@@ -48,13 +48,13 @@ impl fmt::Display for Host {
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plain = Self::plain(self.host);
+        let plain = Self::with_defaults(self.host);
         write!(f, "{}", self.host)?;
         if self.mac != plain.mac {
-            write!(f, " {}", word(&self.mac))?;
+            write!(f, " {}", value_name(&self.mac))?;
         }
         if self.reply != plain.reply {
-            write!(f, " {}", word(&self.reply))?;
+            write!(f, " {}", value_name(&self.reply))?;
         }
         Ok(())
     }
@@ -63,15 +63,17 @@ impl fmt::Display for Owner {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Agent(step) => write!(f, "agent {}", word(step)),
+            Self::Agent(step) => write!(f, "agent {}", value_name(step)),
             Self::ReplaceFlows => write!(f, "replace-flows"),
             Self::Churn(rate) => write!(f, "churn {rate}"),
             Self::Move(address, owner) => write!(f, "move {address} {owner}"),
             Self::Share(address, owner) => write!(f, "share {address} {owner}"),
             Self::Balance(address, host) => write!(f, "balance {address} {host}"),
             Self::Proxy(address, host) => write!(f, "proxy {address} {host}"),
-            Self::Stray(address, host, form) => write!(f, "stray {address} {host} {}", word(form)),
-            Self::Drain(address) => write!(f, "drain {address}"),
+            Self::SendAsNonOwner(address, host, frame_kind) => {
+                write!(f, "stray {address} {host} {}", value_name(frame_kind))
+            }
+            Self::DrainNode(address) => write!(f, "drain {address}"),
             Self::Connect(address, networks, seconds) => {
                 write!(
                     f,
@@ -80,7 +82,9 @@ impl fmt::Display for Step {
                 )
             }
             Self::Leave(address, host) => write!(f, "leave {address} {host}"),
-            Self::Send(address, host, form) => write!(f, "send {address} {host} {}", word(form)),
+            Self::Send(address, host, frame_kind) => {
+                write!(f, "send {address} {host} {}", value_name(frame_kind))
+            }
             Self::Dispute(address, host, seconds) => {
                 write!(f, "dispute {address} {host} {seconds}")
             }
@@ -98,10 +102,10 @@ impl fmt::Display for Step {
                 write!(f, "learn {address} {}", format_networks(networks))
             }
             Self::Noise(rate) => write!(f, "noise {rate}"),
-            Self::Talk(address, networks, seconds) => {
+            Self::PingFor(address, networks, seconds) => {
                 write!(f, "talk {address} {} {seconds}", format_networks(networks))
             }
-            Self::Age(address, networks) => {
+            Self::ExpireRows(address, networks) => {
                 write!(f, "age {address} {}", format_networks(networks))
             }
             Self::Wait(seconds) => write!(f, "wait {seconds}"),
@@ -118,10 +122,10 @@ impl fmt::Display for History {
         if self.threshold != DEFAULT_THRESHOLD {
             lines.push(format!("threshold {}", self.threshold));
         }
-        if self.fabric {
+        if self.has_proxy_fabric {
             lines.push("fabric".to_owned());
         }
-        if self.crowd {
+        if self.has_large_localnet {
             lines.push("crowd".to_owned());
         }
         lines.extend(self.steps.iter().map(Step::to_string));
@@ -150,8 +154,8 @@ impl History {
         match words.remaining.next() {
             None => {}
             Some("threshold") => self.threshold = words.argument()?.parse()?,
-            Some("fabric") => self.fabric = true,
-            Some("crowd") => self.crowd = true,
+            Some("fabric") => self.has_proxy_fabric = true,
+            Some("crowd") => self.has_large_localnet = true,
             Some("udns") => {
                 ensure!(self.steps.is_empty(), "`udns` must come before all steps");
                 self.udns = words.argument()?.parse()?;
@@ -184,8 +188,8 @@ impl Words<'_> {
             "share" => Step::Share(self.variant()?, self.owner()?),
             "balance" => Step::Balance(self.variant()?, self.host()?),
             "proxy" => Step::Proxy(self.variant()?, self.host()?),
-            "stray" => Step::Stray(self.variant()?, self.host()?, self.variant()?),
-            "drain" => Step::Drain(self.variant()?),
+            "stray" => Step::SendAsNonOwner(self.variant()?, self.host()?, self.variant()?),
+            "drain" => Step::DrainNode(self.variant()?),
             "connect" => Step::Connect(
                 self.variant()?,
                 self.networks(udns)?,
@@ -195,12 +199,12 @@ impl Words<'_> {
             "send" => Step::Send(self.variant()?, self.host()?, self.variant()?),
             "dispute" => Step::Dispute(self.variant()?, self.host()?, self.argument()?.parse()?),
             "ping" => Step::Ping(self.variant()?, self.networks(udns)?, self.connections()?),
-            "talk" => Step::Talk(
+            "talk" => Step::PingFor(
                 self.variant()?,
                 self.networks(udns)?,
                 self.argument()?.parse()?,
             ),
-            "age" => Step::Age(self.variant()?, self.networks(udns)?),
+            "age" => Step::ExpireRows(self.variant()?, self.networks(udns)?),
             "learn" => Step::Learn(self.variant()?, self.networks(udns)?),
             "noise" => Step::Noise(self.argument()?.parse()?),
             "wait" => Step::Wait(self.argument()?.parse()?),
@@ -225,7 +229,7 @@ impl Words<'_> {
     }
 
     fn owner(&mut self) -> Result<Owner> {
-        let mut owner = Owner::plain(self.host()?);
+        let mut owner = Owner::with_defaults(self.host()?);
         for word in &mut self.remaining {
             if word.ends_with("-mac") {
                 owner.mac = variant(word)?;
@@ -262,7 +266,7 @@ impl Words<'_> {
 fn variant<T: ValueEnum>(text: &str) -> Result<T> {
     let ignore_case = false;
     T::from_str(text, ignore_case).map_err(|_| {
-        let words: Vec<_> = T::value_variants().iter().map(word).collect();
+        let words: Vec<_> = T::value_variants().iter().map(value_name).collect();
         anyhow!("`{text}` is not one of {}", words.join(", "))
     })
 }

@@ -18,7 +18,7 @@ use nix::sys::socket::{MsgFlags, recv, send};
 use super::history::Address;
 use super::hosts::Hosts;
 use super::meter::Bucket;
-use super::packets::{Numbering, Reaction, noise};
+use super::packets::{AddressPlan, Reaction, noise};
 use crate::frames::ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV6};
 use crate::frames::{arp, ipv6, ndp};
 use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, packet_socket};
@@ -33,7 +33,7 @@ const PROXY_LATENCY: Duration = Duration::from_millis(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The poll interval while noise is on. Noise frames are sent between polls.
 const NOISE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Interval between frames for an address block. Sending faster would overflow the userspace
+/// Interval between the frames of one batch. Sending faster would overflow the userspace
 /// datapath's socket and cause random drops.
 const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -46,7 +46,8 @@ const ICMPV6_TYPE_OFFSET: usize = 54;
 /// The hosts' configuration and the traffic they have observed from the node.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) numbering: Numbering,
+    /// The IP addresses that the hosts use in this run.
+    pub(super) address_plan: AddressPlan,
     pub(super) hosts: Hosts,
     /// Number of requests from the node, per target.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
@@ -147,7 +148,8 @@ impl Wire {
         Ok(())
     }
 
-    /// Fails if the responder thread has exited, since the comparison would then pass trivially.
+    /// Fails if the responder thread has exited. Without replies, the labs under comparison could
+    /// all fail alike, and the test would pass.
     pub(super) fn check(&mut self) -> Result<()> {
         if let Some(finished) = self.thread.take_if(|thread| thread.is_finished())
             && let Ok(result) = finished.join()
@@ -221,8 +223,8 @@ impl Shared {
             };
 
             let mut state = self.state();
-            let numbering = state.numbering;
-            match numbering.react(&mut state.hosts, &buffer[..length]) {
+            let address_plan = state.address_plan;
+            match address_plan.simulate_response(&mut state.hosts, &buffer[..length]) {
                 Some(Reaction::Request {
                     target,
                     owner_replies,

@@ -178,6 +178,8 @@ fn reply_is_only_expected_from_known_open_ports() {
     }
 }
 
+/// If other hosts send through the same MAC, a host's ACK only resets its count of unanswered SYNs
+/// once a SYN has been retried.
 #[test]
 fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     let Some(pair) = VethPair::new() else { return };
@@ -186,10 +188,11 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     let outside = sender();
     for [node, _, host, other] in FAMILIES {
         let other_hosts_ack = segment(Endpoint::host(other, 22), Endpoint::node(node), ACK);
-        // Reattach so that the program starts out not waiting for any packet.
+        // Reattach to reset the number of incoming packets that the program still has to inspect.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         send_syn(node, host, 80);
-        // After a single SYN, the host's ACK goes unnoticed amid other traffic, so both SYNs count.
+        // After a first SYN, the program inspects only one packet from that MAC. The other host
+        // shares the MAC and sends first, so the host's ACK is missed and both SYNs count.
         for _ in 0..100 {
             outside.send(&other_hosts_ack).unwrap();
         }

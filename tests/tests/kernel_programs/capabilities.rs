@@ -42,7 +42,7 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
         None::<&str>,
     )
     .unwrap();
-    rerun_with_three_capabilities(
+    rerun_with_deployed_capabilities(
         "capabilities::three_capabilities_are_enough_to_attach_replace_and_detach",
         &pair.bpffs(),
     );
@@ -50,8 +50,8 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
 
 fn attach_replace_and_detach(options: &AttachOptions) {
     for is_reattach in [false, true] {
-        let attached =
-            datapath::attach(options).unwrap_or_else(|error| panic!("{}", chain(&error)));
+        let attached = datapath::attach(options)
+            .unwrap_or_else(|error| panic!("{}", format_error_chain(&error)));
         assert_eq!(attached.replaced, is_reattach);
         assert_eq!(attached.counters_kept, is_reattach);
         let attachments = datapath::attachments(&options.bpffs).unwrap();

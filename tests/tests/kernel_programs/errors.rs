@@ -10,7 +10,7 @@ use neighsteer_common::{Validate, abi};
 use crate::veth::*;
 
 fn attach_error(pair: &VethPair, hook: Hook) -> String {
-    chain(&datapath::attach(&pair.options(hook)).unwrap_err())
+    format_error_chain(&datapath::attach(&pair.options(hook)).unwrap_err())
 }
 
 fn attached_programs() -> String {
@@ -101,7 +101,7 @@ fn foreign_xdp_program_is_not_replaced() {
     assert!(
         matches!(error, DatapathError::XdpBusy { .. }),
         "{}",
-        chain(&error)
+        format_error_chain(&error)
     );
     assert!(!options.bpffs.join("neighsteer").exists());
     assert_eq!(entry_count(&pair.pins()), pin_names(Mode::XdpNative).len());

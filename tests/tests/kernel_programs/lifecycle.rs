@@ -293,7 +293,7 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
 
     // Apply the fix that `doctor` suggests.
     qdisc("del", "clsact");
-    let error = chain(&attach_with_offload().unwrap_err());
+    let error = format_error_chain(&attach_with_offload().unwrap_err());
     assert!(error.contains("hw-offload is on"), "{error}");
     qdisc("add", "ingress");
     attach_with_offload().unwrap();

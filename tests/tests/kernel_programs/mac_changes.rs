@@ -29,7 +29,7 @@ const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x99);
 
 /// Builds a broadcast ARP request from `mac` that does not involve this node.
 fn request(mac: Mac) -> Vec<u8> {
-    frames::who_has(mac, IPV4, OTHER_IPV4)
+    frames::broadcast_arp_request(mac, IPV4, OTHER_IPV4)
 }
 
 /// Inserts an 802.1Q tag after the two MAC addresses.
@@ -119,7 +119,7 @@ fn each_mac_change_is_reported_once() {
 fn request_does_not_suppress_later_announcement() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let announcement = frames::who_has(MAC_A, IPV4, IPV4);
+    let announcement = frames::broadcast_arp_request(MAC_A, IPV4, IPV4);
     let frames = [request(MAC_A), announcement];
     deliver_to_uplink(&pair, &frames);
     deliver_to_uplink(&pair, &frames);
@@ -144,7 +144,7 @@ fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
         // A reply to another host.
         frames::arp_reply(MAC_A, IPV4, MAC_B, OTHER_IPV4),
         // Duplicate address probes, which have no sender address.
-        frames::who_has(MAC_A, Ipv4Addr::UNSPECIFIED, IPV4),
+        frames::broadcast_arp_request(MAC_A, Ipv4Addr::UNSPECIFIED, IPV4),
         frames::neighbor_solicitation(MAC_A, Ipv6Addr::UNSPECIFIED, IPV6),
         // NDP is only valid with a hop limit of 255.
         with_byte(hop_limit_offset, 64),
@@ -155,7 +155,10 @@ fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
     deliver_to_uplink(&pair, &ignored);
     // Outgoing frames are ignored too.
     deliver(&pair, UPLINK, UPLINK, &[request(MAC_A)]);
-    let reported = [solicitation, frames::who_has(MAC_A, IPV4, IPV4)];
+    let reported = [
+        solicitation,
+        frames::broadcast_arp_request(MAC_A, IPV4, IPV4),
+    ];
     deliver_to_uplink(&pair, &reported);
     expect_reports(&pair, &reported);
 }
@@ -168,7 +171,7 @@ fn changes_lost_to_overflow_are_reported_on_next_frame() {
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
     let requests: Vec<_> = (0..ADDRESSES)
-        .map(|number| frames::who_has(MAC_A, address(number), OTHER_IPV4))
+        .map(|number| frames::broadcast_arp_request(MAC_A, address(number), OTHER_IPV4))
         .collect();
     deliver_to_uplink(&pair, &requests);
     let min_buffered_reports = 6_000;

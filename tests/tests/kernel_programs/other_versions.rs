@@ -45,6 +45,7 @@ fn frames_are_counted_exactly_once_during_version_change() {
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         let sent = send_during(&arp_reply(BRIDGE_MAC), || {
+            // The current version is 5, so these are four upgrades and one downgrade.
             for version in ["v1", "v2", "v3", "v4", "v6"] {
                 let other_pins = move_pins_to_version(&pair, version);
                 let attached = datapath::attach(&options).unwrap();
@@ -74,6 +75,7 @@ fn upgrade_to_different_hook_leaves_one_program() {
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
     }
+    // Each of the three methods was used twice, with one frame each time.
     assert_eq!(pair.all_packets(), 6);
 }
 
@@ -163,11 +165,11 @@ fn detach_removes_program_despite_unremovable_pins() {
             // A subdirectory cannot be unlinked like a pin.
             let directory = pair
                 .bpffs()
-                .join(format!("neighsteer/{version}/uplink%2e5/of-that-version"));
+                .join(format!("neighsteer/{version}/uplink%2e5/unremovable"));
             pair.attach(hook);
             fs::create_dir_all(&directory).unwrap();
             let error = datapath::detach(UPLINK, &pair.bpffs()).unwrap_err();
-            assert!(error.to_string().contains("of-that-version"), "{error}");
+            assert!(error.to_string().contains("unremovable"), "{error}");
             assert!(!pair.pins().exists());
             assert_nothing_attached();
             fs::remove_dir(directory).unwrap();

@@ -78,7 +78,7 @@ fn options(bpffs: &Path, interface: &str, hook: Hook) -> AttachOptions {
 
 fn attach(bpffs: &Path, interface: &str, hook: Hook) -> Attached {
     datapath::attach(&options(bpffs, interface, hook))
-        .unwrap_or_else(|error| panic!("{interface}: {}", chain(&error)))
+        .unwrap_or_else(|error| panic!("{interface}: {}", format_error_chain(&error)))
 }
 
 /// Whether attaching replaced an existing program and kept its counters.
@@ -360,7 +360,7 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         rotate_names(&names);
     }
 
-    rerun_with_three_capabilities(
+    rerun_with_deployed_capabilities(
         "renamed::three_capabilities_are_enough_after_cyclic_renames",
         &bpffs,
     );

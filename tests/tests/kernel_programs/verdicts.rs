@@ -13,7 +13,7 @@ use neighsteer_tests::{
     corpus,
     frames::{BRIDGE_MAC, NODE_IP, NODE_IP6, hex},
     generate::{self, Case},
-    kernel::{self, BENCH, ObservedVeth, Programs, SHIPPED},
+    kernel::{self, BENCH as VERDICT_OBJECT, ObservedVeth, Programs, SHIPPED as PRODUCTION_OBJECT},
     vm,
 };
 use proptest::{
@@ -99,7 +99,7 @@ fn verdict_programs() -> Vec<Programs> {
     POLICIES
         .iter()
         .map(|policy| {
-            let mut programs = Programs::open(BENCH, policy.as_ref(), None).unwrap();
+            let mut programs = Programs::open(VERDICT_OBJECT, policy.as_ref(), None).unwrap();
             programs.load_tc("tc_verdict").unwrap();
             programs.load_xdp("xdp_verdict").unwrap();
             programs
@@ -222,7 +222,7 @@ fn shipped_programs_count_and_pass_frames() {
         return;
     }
     let policy = POLICIES[BASIC];
-    let mut programs = Programs::open(SHIPPED, policy.as_ref(), None).unwrap();
+    let mut programs = Programs::open(PRODUCTION_OBJECT, policy.as_ref(), None).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     programs.load_xdp("xdp_ingress").unwrap();
 
@@ -278,7 +278,7 @@ fn mark_encodes_tag_and_decision() {
     }
     const TAG: u32 = 0x5000;
     let policy = POLICIES[BASIC];
-    let mut programs = Programs::open(SHIPPED, policy.as_ref(), Some(TAG)).unwrap();
+    let mut programs = Programs::open(PRODUCTION_OBJECT, policy.as_ref(), Some(TAG)).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     for entry in corpus::load().unwrap() {
         let frame = entry.case.on_the_wire();
@@ -300,7 +300,7 @@ fn unconfigured_object_counts_frames_as_undecided() {
     if skip_if_unsupported() {
         return;
     }
-    let mut programs = Programs::open_plain(SHIPPED).unwrap();
+    let mut programs = Programs::open_unconfigured(PRODUCTION_OBJECT).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     let mut packets_by_kind: BTreeMap<u8, u64> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
@@ -336,7 +336,7 @@ fn validation_drops_and_counters_match_native() {
     let policy = POLICIES[WITH_NODE_ADDRESSES];
     for validate in Validate::ALL {
         let settings = Settings::new(Direction::Ingress, policy.as_ref(), None, validate);
-        let mut programs = Programs::open_with(SHIPPED, &settings).unwrap();
+        let mut programs = Programs::open_with(PRODUCTION_OBJECT, &settings).unwrap();
         programs.load_tc("tc_ingress").unwrap();
         programs.load_xdp("xdp_ingress").unwrap();
         let mut expected = CheckCounts::default();
@@ -393,8 +393,8 @@ fn programs_stay_below_10_percent_of_verifier_limit() {
         let mark_tag = Some(1);
         let settings = Settings::new(Direction::Ingress, policy.as_ref(), mark_tag, validate);
         for (object, tc, xdp) in [
-            (SHIPPED, "tc_ingress", "xdp_ingress"),
-            (BENCH, "tc_verdict", "xdp_verdict"),
+            (PRODUCTION_OBJECT, "tc_ingress", "xdp_ingress"),
+            (VERDICT_OBJECT, "tc_verdict", "xdp_verdict"),
         ] {
             let mut programs = Programs::open_with(object, &settings).unwrap();
             let infos = [

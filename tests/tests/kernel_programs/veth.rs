@@ -12,7 +12,7 @@ use std::{
 };
 
 use aya::util::KernelVersion;
-pub use neighsteer::agent::chain;
+pub use neighsteer::agent::format_error_chain;
 use neighsteer::datapath::{self, AttachOptions, Attached, Counter, Direction, Hook, Mode};
 use neighsteer_common::{Decision, Kind, NodeAddresses, Policy, Validate, abi};
 pub use neighsteer_tests::tools::{ip, run};
@@ -149,7 +149,8 @@ impl VethPair {
     }
 
     pub fn attach(&self, hook: Hook) -> Attached {
-        datapath::attach(&self.options(hook)).unwrap_or_else(|error| panic!("{}", chain(&error)))
+        datapath::attach(&self.options(hook))
+            .unwrap_or_else(|error| panic!("{}", format_error_chain(&error)))
     }
 
     pub fn detach(&self) -> bool {
@@ -221,13 +222,13 @@ pub fn bring_up(interface: &str) {
 /// Environment variable that passes the bpffs path to the restricted child process.
 const BPFFS_ENV: &str = "NEIGHSTEER_TEST_BPFFS";
 
-/// Returns the bpffs path if [`rerun_with_three_capabilities`] started this process.
+/// Returns the bpffs path if [`rerun_with_deployed_capabilities`] started this process.
 pub fn inherited_bpffs() -> Option<PathBuf> {
     env::var_os(BPFFS_ENV).map(PathBuf::from)
 }
 
 /// Reruns a test in a child process restricted to the capabilities granted in deploy/.
-pub fn rerun_with_three_capabilities(test: &str, bpffs: &Path) {
+pub fn rerun_with_deployed_capabilities(test: &str, bpffs: &Path) {
     let output = Command::new("setpriv")
         .args([
             "--no-new-privs",

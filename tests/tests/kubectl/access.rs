@@ -3,22 +3,22 @@
 
 use std::fs;
 
-use neighsteer_tests::apiserver::{Cluster, Right};
+use neighsteer_tests::apiserver::{Cluster, Permission};
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, node, old_agent_reply,
+    cluster, healthy_old_agent_reply, node,
     plugin::{Plugin, PluginOutput, binary},
 };
 
 /// The permissions granted by an RBAC manifest.
 pub struct Roles {
-    pub role: Vec<Right>,
-    pub cluster_role: Vec<Right>,
+    pub role: Vec<Permission>,
+    pub cluster_role: Vec<Permission>,
 }
 
-pub fn shipped_rights() -> Roles {
+pub fn shipped_roles() -> Roles {
     parse_roles(include_str!("../../../deploy/krew/rbac.yaml"))
 }
 
@@ -26,33 +26,33 @@ pub fn shipped_rights() -> Roles {
 pub fn parse_roles(file: &str) -> Roles {
     let (role, cluster_role) = file.split_once("\n---\n").unwrap();
     Roles {
-        role: parse_rights(role),
-        cluster_role: parse_rights(cluster_role),
+        role: parse_permissions(role),
+        cluster_role: parse_permissions(cluster_role),
     }
 }
 
-fn parse_rights(text: &str) -> Vec<Right> {
+fn parse_permissions(text: &str) -> Vec<Permission> {
     let role: Value = serde_saphyr::from_str(text).unwrap();
     let strings = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).unwrap();
-    let mut rights = Vec::new();
+    let mut permissions = Vec::new();
     for rule in role["rules"].as_array().unwrap() {
         for resource in strings(&rule["resources"]) {
-            rights.extend(strings(&rule["verbs"]).into_iter().map(|verb| Right {
+            permissions.extend(strings(&rule["verbs"]).into_iter().map(|verb| Permission {
                 namespace: role["metadata"]["namespace"].as_str().map(str::to_owned),
                 verb,
                 resource: resource.clone(),
             }));
         }
     }
-    rights
+    permissions
 }
 
 /// Sets up the plugin with a 100-node cluster. `None` grants every permission.
-fn plugin_with_rights(rights: Option<Vec<Right>>) -> Plugin {
-    let mut cluster = cluster(100, |_, args| old_agent_reply(args));
+fn plugin_with_permissions(permissions: Option<Vec<Permission>>) -> Plugin {
+    let mut cluster = cluster(100, |_, args| healthy_old_agent_reply(args));
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
-    cluster.rights = rights;
+    cluster.permissions = permissions;
     Plugin::new(cluster)
 }
 
@@ -64,11 +64,11 @@ fn assert_one_line_error(output: PluginOutput, text: &str) {
 
 #[test]
 fn shipped_role_suffices_and_missing_permissions_are_reported() {
-    let Roles { role, cluster_role } = shipped_rights();
+    let Roles { role, cluster_role } = shipped_roles();
     for missing in &role {
-        let mut rights = role.clone();
-        rights.retain(|right| right != missing);
-        let plugin = plugin_with_rights(Some(rights));
+        let mut permissions = role.clone();
+        permissions.retain(|permission| permission != missing);
+        let plugin = plugin_with_permissions(Some(permissions));
         let verb = &missing.verb;
         let resource = &missing.resource;
         let text =
@@ -84,7 +84,7 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
         }
     }
 
-    let plugin = plugin_with_rights(Some(role.clone()));
+    let plugin = plugin_with_permissions(Some(role.clone()));
     for command in ["status", "incidents", "check", "bundle"] {
         plugin
             .run(&format!("{command} --node node-001"))
@@ -104,7 +104,7 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
         "permission to list nodes in the whole cluster",
     );
 
-    let plugin = plugin_with_rights(Some([role, cluster_role].concat()));
+    let plugin = plugin_with_permissions(Some([role, cluster_role].concat()));
     plugin.run("why shop/web 172.18.0.1").expect(EXIT_OK, &[]);
     let output = plugin
         .run("neighbors 172.18.0.1 --node node-001")
@@ -114,7 +114,7 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
 
 #[test]
 fn flags_select_agents_and_nodes() {
-    let plugin = plugin_with_rights(None);
+    let plugin = plugin_with_permissions(None);
     let filtered_command =
         "incidents -n ovn-kubernetes -l mode=full --node-selector kubernetes.io/hostname=node-099";
     plugin.run(filtered_command).expect(EXIT_OK, &["on 1 node"]);
@@ -146,9 +146,12 @@ fn credential_errors_do_not_leak_secrets() {
     let plugin = Plugin::new(Cluster::new(|_, _| unreachable!()));
     let valid_config = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
     let (config_before_users, _) = valid_config.split_once("users:").unwrap();
-    // A credential plugin that prints the secret. The cases below append the exit code and the
-    // closing brackets.
-    let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, args: [-c, 'echo hunter2; exit $0'";
+    let leaky_credential_plugin = |exit_code: u8| {
+        format!(
+            "exec: {{apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, \
+             args: [-c, 'echo hunter2; exit {exit_code}']}}"
+        )
+    };
     for (user, text) in [
         (
             "token: hunter2".to_owned(),
@@ -163,8 +166,8 @@ fn credential_errors_do_not_leak_secrets() {
             "client-certificate-data: hunter2, client-key-data: hunter2".to_owned(),
             "client-certificate-data is not valid base64",
         ),
-        (format!("{exec}, '1']}}"), "the credential plugin failed"),
-        (format!("{exec}, '0']}}"), "no usable credentials"),
+        (leaky_credential_plugin(1), "the credential plugin failed"),
+        (leaky_credential_plugin(0), "no usable credentials"),
     ] {
         let config = format!("{config_before_users}users: [{{name: u, user: {{{user}}}}}]\n");
         fs::write(plugin.folder.path().join("config"), config).unwrap();
@@ -172,13 +175,16 @@ fn credential_errors_do_not_leak_secrets() {
         assert!(!output.stderr.contains("hunter2"), "{output:?}");
         assert_one_line_error(output, text);
     }
-    plugin.server.write_token("first\n").unwrap();
+
+    // A token file may end with a newline. The plugin logs in, and finds the cluster empty.
+    let valid_token_with_newline = "first\n";
+    plugin.server.write_token(valid_token_with_newline).unwrap();
     assert_one_line_error(plugin.run("status"), "no pod has the labels");
 }
 
 #[test]
 fn kubectl_discovers_plugin_and_forwards_flags() {
-    let plugin = plugin_with_rights(None);
+    let plugin = plugin_with_permissions(None);
     let path = std::env::var("PATH").unwrap();
     let mut kubectl = plugin.command("kubectl");
     kubectl.env(

@@ -9,7 +9,7 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::{cluster, error_reply, old_agent_reply, plugin::Plugin, recorded};
+use crate::{cluster, error_reply, healthy_old_agent_reply, plugin::Plugin, recorded};
 
 /// Builds a single-entry archive whose header declares `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
@@ -45,7 +45,7 @@ fn only_complete_and_safe_archives_are_saved() {
     let mut cluster = cluster(14, |number, args| {
         let valid_archive = archive_with_file("node/status.json");
         let bytes = match number {
-            1 => return old_agent_reply(args),
+            1 => return healthy_old_agent_reply(args),
             2 => archive_with_file("node/../../evil"),
             3 => archive_with_file("/etc/evil"),
             4 => archive("node/link", EntryType::Symlink, 0, b""),

@@ -12,7 +12,7 @@ use super::{
         Outcome::{self, Accepted, Rejected},
         PLAIN, assert_chain_outcome, assert_outcome, serve,
     },
-    network::{NO_ENV, SERVED},
+    network::{NO_ENV, TOKEN_ACCEPTED},
 };
 
 // DER tags for the GeneralName types and the two NameConstraints lists (RFC 5280).
@@ -215,7 +215,8 @@ fn self_signed_certificate_reissued_with_same_key_is_trusted() {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.serial_number = Some(serial.into());
-        CA(&mut params);
+        let mark_as_ca = CA;
+        mark_as_ca(&mut params);
         params.self_signed(&key).unwrap()
     };
     let trusted = issue(1, &["127.0.0.1"]).pem();
@@ -227,5 +228,5 @@ fn self_signed_certificate_reissued_with_same_key_is_trusted() {
 fn unused_malformed_certificate_is_ignored() {
     let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
     chain.unrelated.push(sequence(NULL).into());
-    serve(&chain, &chain.root_pem(), "").expect_from_plugin_and_agent(NO_ENV, &[SERVED]);
+    serve(&chain, &chain.root_pem(), "").expect_from_plugin_and_agent(NO_ENV, &[TOKEN_ACCEPTED]);
 }

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
 };
 
 use self::Outcome::{Accepted, Rejected};
-use crate::network::{MockNetwork, NO_ENV, NO_REQUESTS, SERVED, plugin};
+use crate::network::{MockNetwork, NO_ENV, NO_REQUESTS, TOKEN_ACCEPTED, plugin};
 
 /// How a client should treat a server's certificate chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +71,16 @@ pub struct Chain {
 }
 
 impl Chain {
+    /// Builds a root CA and an ordinary server certificate that it has signed.
+    pub fn signed_by_ca() -> Self {
+        Self::new(&[&[CA], &[PLAIN]])
+    }
+
+    /// Builds a server certificate that is its own CA.
+    pub fn self_signed() -> Self {
+        Self::new(&[&[CA]])
+    }
+
     pub fn new(properties: &[&[Property<'_>]]) -> Self {
         let mut certificates = Vec::new();
         let mut issuer = None;
@@ -159,10 +169,10 @@ pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> MockNetwork {
 pub fn assert_outcome(chain: &Chain, trusted: &str, settings: &str, outcome: Outcome) {
     let network = serve(chain, trusted, settings);
     let expected_requests: &[&str] = match outcome {
-        Accepted => &[SERVED],
+        Accepted => &[TOKEN_ACCEPTED],
         Rejected => NO_REQUESTS,
     };
-    network.expect_from_all(NO_ENV, expected_requests);
+    network.expect_from_all_clients(NO_ENV, expected_requests);
 }
 
 /// Builds a chain and calls [`assert_outcome`] with its root as the trusted certificate.
@@ -267,11 +277,11 @@ fn system_roots_are_default_unless_verification_is_skipped() {
     network.write("own.crt", &chain.root_pem());
     network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     network.write_config(&format!("{server}, certificate-authority-data: ''"), "");
-    network.expect_from_all(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
-    network.expect_from_all(&[("SSL_CERT_FILE", "other.crt")], NO_REQUESTS);
+    network.expect_from_all_clients(&[("SSL_CERT_FILE", "own.crt")], &[TOKEN_ACCEPTED]);
+    network.expect_from_all_clients(&[("SSL_CERT_FILE", "other.crt")], NO_REQUESTS);
     for value in ["true", "yes"] {
         network.write_config(&format!("{server}, insecure-skip-tls-verify: {value}"), "");
-        network.expect_from_all(NO_ENV, &[SERVED]);
+        network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
     }
 }
 
@@ -283,7 +293,7 @@ fn server_with_wrong_private_key_is_rejected() {
         tls.with_cert_resolver(chain.tls().cert_resolver)
     };
     // The first round uses the certificate's key, and the second an unrelated one.
-    for expected in [&[SERVED][..], NO_REQUESTS] {
+    for expected in [&[TOKEN_ACCEPTED][..], NO_REQUESTS] {
         for version in ALL_VERSIONS {
             let mut network = MockNetwork::new();
             let port = network.start_server(Some(with_version(&chain, *version)));
@@ -291,7 +301,7 @@ fn server_with_wrong_private_key_is_rejected() {
             let cluster =
                 format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
             network.write_config(&cluster, "");
-            network.expect_from_all(NO_ENV, expected);
+            network.expect_from_all_clients(NO_ENV, expected);
         }
         chain.key = KeyPair::generate().unwrap().serialize_der();
     }
@@ -320,7 +330,7 @@ fn empty_path_is_ignored_when_inline_data_is_set() {
         &format!("{cluster}, certificate-authority: ''"),
         &format!("{user}, client-key: ''"),
     );
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
@@ -351,7 +361,7 @@ fn x509_v1_root_is_trusted() {
         "x509 -req -signkey"
     };
     openssl(&network, &format!("{sign} ca.key -in ca.csr -out ca.crt"));
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 fn openssl(network: &MockNetwork, line: &str) {
@@ -426,7 +436,7 @@ fn openssl_generated_client_certificate_is_presented() {
         &cluster,
         "client-certificate: user.crt, client-key: user.key",
     );
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
     network.write_config(&cluster, "");
-    network.expect_from_all(NO_ENV, NO_REQUESTS);
+    network.expect_from_all_clients(NO_ENV, NO_REQUESTS);
 }

@@ -9,8 +9,8 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    FIRST_MAC, SECOND_MAC, cluster, error_reply, incident, json_reply, node, now_ms,
-    old_agent_reply, plugin::Plugin, recorded,
+    FIRST_MAC, SECOND_MAC, cluster, error_reply, healthy_old_agent_reply, incident, json_reply,
+    node, now_ms, plugin::Plugin, recorded,
 };
 
 #[test]
@@ -44,6 +44,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
         "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
         "nodes without an agent:\n windows-1",
     ]);
+    // Columns: INCIDENTS PROBLEMS MODE BRIDGES POD IMAGE
     let wide = ["0 0 full br-ex agent-node-001 neighsteer:0.1.0"];
     plugin
         .run("status --node node-001 -o wide")
@@ -54,7 +55,8 @@ fn status_lists_nodes_and_groups_shared_problems() {
     assert_eq!(yaml, json);
 }
 
-/// Builds an entry for 172.18.0.9 that is bound to `mac` and was last seen `seconds_ago`.
+/// Builds an entry for 172.18.0.9 that the source router has bound to `mac`, and that was last seen
+/// `seconds_ago`.
 fn neighbor(mac: &str, seconds_ago: i64) -> Value {
     let mut entry = recorded("neighbors")[0].take();
     entry["address"] = json!("172.18.0.9");
@@ -134,16 +136,17 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         match (destination, number) {
             // .1 fails only on the pod's node, .77 on every node, and .3 on all but node 0.
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
-                json_reply(&recorded("why-wrong"), EXIT_FAULT)
+                let failed_check = recorded("why-wrong");
+                json_reply(&failed_check, EXIT_FAULT)
             }
-            // Simulate an agent without NET_RAW, as deployed by the chart in release a98ed01.
+            // Simulate an old agent that cannot send a probe because it lacks NET_RAW.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
                 why["steps"][1]["found"] =
                     json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
                 json_reply(&why, EXIT_OK)
             }
-            _ => old_agent_reply(args),
+            _ => healthy_old_agent_reply(args),
         }
     });
 
@@ -189,6 +192,7 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         (
             "web 172.18.0.2 --passive --others 0",
             EXIT_OK,
+            // The result of the step named "wire" is unknown.
             "unknown wire",
         ),
         (
@@ -226,7 +230,7 @@ fn audit_prints_verdict_for_unsteered_bridge() {
                 json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
             json_reply(&json!([audit]), EXIT_OK)
         }
-        _ => old_agent_reply(args),
+        _ => healthy_old_agent_reply(args),
     }));
     plugin
         .run("audit")
@@ -238,8 +242,9 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
     // 60 routers at 58 resubmits each, which leaves room for 10 more.
     let near_limit = 60 * 58;
     let over_limit = 4_096 + 1;
-    let audit_reply = |lookups: u32, routers: u32| {
-        let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
+    let audit_reply = |resubmits: u32, routers: u32| {
+        let frame =
+            json!({"lookups": resubmits, "routers": routers, "over_limit": resubmits > 4_096});
         json_reply(
             &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
             EXIT_FAULT,
@@ -260,11 +265,12 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
             json_reply(&json!([check]), EXIT_FAULT)
         }
         (5, _) => error_reply("no database"),
-        _ => old_agent_reply(args),
+        _ => healthy_old_agent_reply(args),
     }));
     plugin.run("check").expect(
         EXIT_FAULT,
         &[
+            // Columns: NODE BRIDGE NETWORKS STEP AT-ONCE RESUBMITS ROOM ERRORS WARNINGS FLOWS ROWS
             "node-000 br-ex 11 - - 639 59 0 0 26 0",
             "node-001 br-ex 11 steer-soon - 3480 10 0 0",
             "node-002 br-ex 11 steer - >4096 0 0 0",
@@ -286,16 +292,17 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
 fn check_shows_audit_verdict_and_headroom() {
     let plugin = Plugin::new(cluster(2, |number, args| {
         // `room` is how many more networks fit. The table must take it from `need`, not `verdict`.
-        let (needs_steering, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
-        let need = json!({"answer": needs_steering, "room": room});
+        let (needs_steering, spare_networks) = if number == 1 { ("yes", 0) } else { ("no", 14) };
+        let need = json!({"answer": needs_steering, "room": spare_networks});
         let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});
         let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
         match args[0] {
             "audit" => json_reply(&json!([audit]), EXIT_FAULT),
-            _ => old_agent_reply(args),
+            _ => healthy_old_agent_reply(args),
         }
     }));
     let lines = [
+        // Columns: NODE BRIDGE NETWORKS STEP AT-ONCE RESUBMITS ROOM
         "node-000 br-ex 11 nothing - 639 14",
         "node-001 br-ex 11 steer - 639 0",
         "1 of 2 nodes in need of steering, 0 will need it soon\n",

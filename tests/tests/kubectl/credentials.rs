@@ -9,7 +9,7 @@ use neighsteer_tests::exit_code::EXIT_OK;
 use std::{fs, process::Command};
 
 use crate::{
-    network::{MockNetwork, NO_ENV, SERVED},
+    network::{MockNetwork, NO_ENV, TOKEN_ACCEPTED},
     plugin::{PluginOutput, binary},
     routes::{cluster_fields, start_tls_server},
 };
@@ -34,12 +34,12 @@ fn write_config_with_entries(
     network.write("config", &text);
 }
 
-/// Writes a credential plugin that prints `status` and logs each invocation to `runs`. Returns the
-/// `exec` field for the kubeconfig.
-fn write_credential_plugin(network: &MockNetwork, status: &str) -> String {
+/// Writes a login script that prints an `ExecCredential` and logs each invocation to `runs`.
+/// Returns the `exec` field for the kubeconfig.
+fn write_login_script(network: &MockNetwork, credential_fields: &str) -> String {
     let version = "client.authentication.k8s.io/v1beta1";
     let output = format!(
-        r#"{{"apiVersion": "{version}", "kind": "ExecCredential", "status": {{{status}}}}}"#
+        r#"{{"apiVersion": "{version}", "kind": "ExecCredential", "status": {{{credential_fields}}}}}"#
     );
     let script = format!("echo \"$KUBERNETES_EXEC_INFO\" >> runs\necho '{output}'\n");
     network.write("login.sh", &script);
@@ -48,7 +48,7 @@ fn write_credential_plugin(network: &MockNetwork, status: &str) -> String {
     )
 }
 
-/// Returns and clears the credential plugin's log, which has one line per invocation.
+/// Returns and clears the login script's log, which has one line per invocation.
 fn take_invocations(network: &MockNetwork) -> Vec<String> {
     let runs = fs::read_to_string(network.folder().join("runs")).unwrap_or_default();
     network.write("runs", "");
@@ -62,11 +62,11 @@ fn incomplete_unused_entries_are_ignored() {
                  {name: w, user: {exec: {command: x, args: null, interactiveMode: ''}}}";
     let contexts = "{name: d, context: {namespace: shop}}, {context: {cluster: c}}";
     write_config_with_entries(&network, port, "token: invented-token", users, contexts);
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
     network.expect_from_kubectl_and_plugin(
         "--kubeconfig= --context= --request-timeout=0",
         NO_ENV,
-        &[SERVED],
+        &[TOKEN_ACCEPTED],
     );
 }
 
@@ -74,31 +74,32 @@ fn incomplete_unused_entries_are_ignored() {
 fn key_without_certificate_is_ignored() {
     let (network, port) = start_tls_server();
     write_config(&network, port, "token: invented-token, client-key: ca.crt");
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn last_duplicate_flag_wins() {
     let (network, port) = start_tls_server();
     write_config(&network, port, "token: invented-token");
-    network.expect_from_kubectl_and_plugin("--context gone --context c", NO_ENV, &[SERVED]);
+    network.expect_from_kubectl_and_plugin("--context gone --context c", NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn last_duplicate_key_wins() {
     let (network, port) = start_tls_server();
     write_config(&network, port, "token: old, token: invented-token");
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn global_kubectl_flags_are_accepted() {
     let (network, port) = start_tls_server();
     write_config(&network, port, "");
+    let basic_auth_received = "login a:b";
     network.expect_from_kubectl_and_plugin(
         "--username a --password b -v 2 --cache-dir cache",
         NO_ENV,
-        &["login a:b"],
+        &[basic_auth_received],
     );
     // The plugin must accept every flag that `kubectl options` lists as `--flag=default:`.
     let options = Command::new("kubectl").arg("options").output().unwrap();
@@ -128,41 +129,42 @@ fn token_precedence_is_flag_then_file_then_inline() {
     write_config(&network, port, "token: old, tokenFile: token");
     // The file overrides the inline token, as in kubectl 1.34. kubectl itself is not run here,
     // because Debian 12's version 1.20 behaves differently.
-    network.expect_from_plugin_and_agent(NO_ENV, &[SERVED]);
+    network.expect_from_plugin_and_agent(NO_ENV, &[TOKEN_ACCEPTED]);
     // The flag overrides the file.
     network.write("token", "old");
-    network.expect_from_plugin("--token invented-token", &[SERVED]);
+    network.expect_from_plugin("--token invented-token", &[TOKEN_ACCEPTED]);
     // The inline token is the fallback for a missing file.
     write_config(&network, port, "token: invented-token, tokenFile: gone");
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn credential_plugin_runs_once_non_interactively() {
     let (network, port) = start_tls_server();
-    let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
-    let exec = write_credential_plugin(&network, status);
+    let credential_fields =
+        r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
+    let exec = write_login_script(&network, credential_fields);
     write_config(&network, port, &exec);
-    network.expect_from_plugin("", &[SERVED]);
+    network.expect_from_plugin("", &[TOKEN_ACCEPTED]);
     let runs = take_invocations(&network);
     assert_eq!(runs.len(), 1);
     assert!(runs[0].contains(r#""interactive":false"#), "{runs:?}");
 
-    // With `--token`, the credential plugin is not run at all.
-    network.expect_from_plugin("--token invented-token", &[SERVED]);
+    // With `--token`, the login script is not run at all.
+    network.expect_from_plugin("--token invented-token", &[TOKEN_ACCEPTED]);
     assert_eq!(take_invocations(&network), Vec::<String>::new());
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn credential_plugin_reruns_after_token_expiry() {
     let (network, port) = start_tls_server();
     // The script prints an expired `$token`: `old` on its first run, and the right one afterwards.
-    let status = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
-    let exec = write_credential_plugin(&network, status);
+    let credential_fields = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
+    let exec = write_login_script(&network, credential_fields);
     let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
     let stale_token_first = "token=old; [ -s runs ] && token=invented-token";
     network.write("login.sh", &format!("{stale_token_first}\n{script}"));
     write_config(&network, port, &exec);
-    network.expect_from_agent(NO_ENV, &[SERVED]);
+    network.expect_from_agent(NO_ENV, &[TOKEN_ACCEPTED]);
 }

@@ -51,7 +51,7 @@ fn error_reply(error: &str) -> Exec {
 }
 
 /// Responds to a command like a healthy agent from release a98ed01 in observe mode.
-fn old_agent_reply(args: &[&str]) -> Exec {
+fn healthy_old_agent_reply(args: &[&str]) -> Exec {
     match args[0] {
         "status" | "doctor" | "neighbors" | "why" => json_reply(&recorded(args[0]), EXIT_OK),
         "audit" => json_reply(&recorded("audit"), EXIT_FAULT),

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// The log entry for a request with the kubeconfig's token.
-pub const SERVED: &str = "served";
+pub const TOKEN_ACCEPTED: &str = "served";
 
 /// Runs a client without extra environment variables.
 pub const NO_ENV: &[(&str, &str)] = &[];
@@ -113,7 +113,7 @@ impl MockNetwork {
             let request = read_http_head(&mut client)?;
             // `YTpi` and `YTo=` are `a:b` and `a:` in base64.
             if tls.is_none() || request.contains("Bearer invented-token") {
-                requests.lock().unwrap().push(SERVED.to_owned());
+                requests.lock().unwrap().push(TOKEN_ACCEPTED.to_owned());
             } else if request.contains("Basic YTpi") {
                 requests.lock().unwrap().push("login a:b".to_owned());
             } else if request.contains("Basic YTo=") {
@@ -280,7 +280,7 @@ impl MockNetwork {
 
     /// Runs kubectl, the plugin and the agent, and checks their requests.
     #[track_caller]
-    pub fn expect_from_all(&self, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn expect_from_all_clients(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.expect_from_kubectl_and_plugin("", variables, expected);
         self.expect_from_agent(variables, expected);
     }

@@ -1,6 +1,6 @@
 //! Tests running commands offline with `--from`, using bundles recorded on one or more nodes.
 //!
-//! `binary()` is the kubectl plugin. The node CLI is the `neighsteer` binary that runs on a node.
+//! The node CLI is the `neighsteer` binary that runs on a node.
 
 use std::{fs, io::Read as _, path::Path, process::Command};
 
@@ -8,7 +8,7 @@ use flate2::read::GzDecoder;
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use tempfile::TempDir;
 
-use crate::plugin::{PluginOutput, binary};
+use crate::plugin::{self, PluginOutput};
 
 const BUNDLE: &[u8] = include_bytes!("../bundles/format-1.tar.gz");
 
@@ -45,7 +45,7 @@ fn run_program(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
 #[test]
 fn plugin_merges_all_bundles_in_directory() {
     let dir = bundle_dir();
-    let run = |line: &str| run_program(&binary(), &dir, &format!("{line} --from ."));
+    let run = |line: &str| run_program(&plugin::binary(), &dir, &format!("{line} --from ."));
     let recording_note = "worker-7, worker-8: recorded ";
     run("incidents").expect(
         EXIT_FAULT,
@@ -55,10 +55,10 @@ fn plugin_merges_all_bundles_in_directory() {
             recording_note,
         ],
     );
-    run("status").expect(
-        EXIT_FAULT,
-        &["steering 1 -\nworker-8", "its problems are unknown"],
-    );
+    // The last columns are STATE, INCIDENTS and PROBLEMS. The recorded agent is too old to report
+    // its problems.
+    let end_of_first_row = "steering 1 -\nworker-8";
+    run("status").expect(EXIT_FAULT, &[end_of_first_row, "its problems are unknown"]);
     run("neighbors 172.18.0.9").expect(EXIT_FAULT, &["duplicate: claimed by"]);
     run("audit").expect(EXIT_OK, &["worker-7 br-ex yes", "worker-8 br-ex yes"]);
     run("bindings").expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
@@ -68,7 +68,7 @@ fn plugin_merges_all_bundles_in_directory() {
         &["bundles for worker-7, worker-8: name the pod's node with --node"],
     );
     run(&format!("{why} --node worker-8")).expect(EXIT_FAULT, &["on worker-8", "WRONG incident"]);
-    run("incidents --node worker-9").expect(EXIT_ERROR, &["it has no bundle for worker-9"]);
+    run("incidents --node worker-9").expect(EXIT_ERROR, &["there is no bundle for worker-9"]);
     run("pause").expect(EXIT_ERROR, &["--from supports status"]);
 }
 
@@ -81,7 +81,7 @@ fn damaged_bundle_is_reported_as_unresponsive_node() {
     )
     .unwrap();
     let expected = ["1 of 2 nodes did not answer:\n worker-7: its bundle is damaged"];
-    run_program(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
+    run_program(&plugin::binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }
 
 #[test]
@@ -89,6 +89,7 @@ fn node_cli_lists_bundles_when_path_is_ambiguous() {
     let dir = bundle_dir();
     let node_cli = neighsteer_tests::lab::binary().unwrap();
     let listing = run_program(node_cli.as_ref(), &dir, "topology --from .");
+    // Each bundle is listed with its date. Match only the first two digits of the year.
     let listing = listing.expect(EXIT_ERROR, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listing.stdout, "");
     let line = listing
@@ -107,9 +108,9 @@ fn plugin_and_node_cli_warn_about_empty_bundle() {
     let dir = bundle_dir();
     let node_cli = neighsteer_tests::lab::binary().unwrap();
     fs::write(dir.path().join("other.tar"), "").unwrap();
-    for program in [node_cli.as_ref(), &*binary()] {
+    for program in [node_cli.as_ref(), &*plugin::binary()] {
         let expected = [
-            "warning: not searched for bundles: ./other.tar: ",
+            "warning: cannot search for bundles: ./other.tar: ",
             "worker-7",
         ];
         run_program(program, &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
@@ -119,7 +120,7 @@ fn plugin_and_node_cli_warn_about_empty_bundle() {
 #[test]
 fn missing_manifest_is_an_error_but_damaged_log_is_not() {
     let dir = bundle_dir();
-    let run = |line: &str| run_program(&binary(), &dir, line);
+    let run = |line: &str| run_program(&plugin::binary(), &dir, line);
     fs::write(dir.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
     run("audit --from .").expect(EXIT_OK, &["worker-7", "worker-8"]);
     // An empty bundle, and one that is truncated before its manifest can be read.
@@ -136,7 +137,7 @@ fn missing_manifest_is_an_error_but_damaged_log_is_not() {
 #[test]
 fn repeated_or_nonexistent_from_path_is_rejected() {
     let dir = bundle_dir();
-    let run = |line: &str| run_program(&binary(), &dir, line);
+    let run = |line: &str| run_program(&plugin::binary(), &dir, line);
     run("audit --from other.tar/nope").expect(EXIT_ERROR, &["the archive has no entry nope"]);
     run("--from other.tar audit --from worker-7.tar.gz")
         .expect(EXIT_ERROR, &["--from takes one path"]);
@@ -145,7 +146,7 @@ fn repeated_or_nonexistent_from_path_is_rejected() {
 #[test]
 fn node_flags_before_and_after_subcommand_are_merged() {
     let line = "--node worker-7 -o wide --from . audit --node worker-8";
-    run_program(&binary(), &bundle_dir(), line)
+    run_program(&plugin::binary(), &bundle_dir(), line)
         .expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
 }
 
@@ -153,7 +154,7 @@ fn node_flags_before_and_after_subcommand_are_merged() {
 fn plugin_and_node_cli_read_from_pipe() {
     let dir = bundle_dir();
     let node_cli = neighsteer_tests::lab::binary().unwrap();
-    for program in [node_cli.as_ref(), &*binary()] {
+    for program in [node_cli.as_ref(), &*plugin::binary()] {
         for script in [
             "cat other.tar | \"$0\" audit --from -",
             "cat other.tar | \"$0\" audit --from /dev/stdin",
@@ -175,5 +176,5 @@ fn plugin_rejects_bundle_with_duplicate_entries() {
     tar.extend_from_within(..);
     fs::write(dir.path().join("other.tar"), tar).unwrap();
     let expected = ["worker-8: its bundle was rejected: it has a second entry"];
-    run_program(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
+    run_program(&plugin::binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }

@@ -11,8 +11,8 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, error_reply, incident, json_reply, node, now_ms, old_agent_reply, plugin::Plugin,
-    recorded,
+    cluster, error_reply, healthy_old_agent_reply, incident, json_reply, node, now_ms,
+    plugin::Plugin, recorded,
 };
 
 #[test]
@@ -30,7 +30,7 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
             audits[0]["descriptions"] = json!(["it is not steered"]);
             json_reply(&audits, EXIT_OK)
         }
-        _ => old_agent_reply(args),
+        _ => healthy_old_agent_reply(args),
     }));
     let lines = [
         "NODE CHECKS ERRORS WARNINGS\nnode-000 1 0 1\nnode-001 1 1 0\n",
@@ -45,6 +45,7 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
     let audit = "audit --bridge br-ex";
     plugin.run(audit).expect(
         EXIT_FAULT,
+        // The columns are NODE, BRIDGE, STEERED and RESUBMITS.
         &["node-002 br-ex no 639", observing_section, findings_section],
     );
     plugin
@@ -64,6 +65,7 @@ fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
         json_reply(&json!([bridge]), exit_code)
     }));
     let lines = [
+        // NODE, BRIDGE, BINDINGS, FOLLOWERS, RIGHT, MISSING, STALE, WRONG and SHARED.
         "node-001 br-ex 5000 2 5 1 0 1 0",
         "lists the rows:\n node-001\n",
     ];
@@ -195,16 +197,17 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
     plugin.run("status").expect(
         EXIT_FAULT,
         &[
+            // The row of node 0 ends with its STATE, INCIDENTS and PROBLEMS.
             "observing 0 1\nnode-001",
             "node-000: a lock is lost; to do: wait",
             "node-000: frames of br-ex are not counted: it has no uplink",
             "caveats:\n node-000: bridge br-ex: the shared lookup is unavailable: no table;",
         ],
     );
-    let unknown = ["node-001: `neighsteer status` fails on this node"];
+    let generic_failure = ["node-001: `neighsteer status` fails on this node"];
     plugin
         .run("status --node node-001")
-        .expect(EXIT_FAULT, &unknown);
+        .expect(EXIT_FAULT, &generic_failure);
 }
 
 #[test]
@@ -225,18 +228,22 @@ fn neighbors_reports_nodes_with_unread_routers() {
 
 #[test]
 fn check_counts_rows_at_scale_for_old_and_new_agents() {
-    const ROWS: usize = 499 * 499;
+    const FOLLOWERS: usize = 499;
+    const OTHER_NODES: usize = 499;
+    const ROWS: usize = FOLLOWERS * OTHER_NODES;
     let plugin = Plugin::new(cluster(500, |number, args| {
         if args[0] != "agent" {
-            return old_agent_reply(args);
+            return healthy_old_agent_reply(args);
         }
         let mut dry_run = recorded("dry-run");
+        // Node 0 exceeds the plugin's usual limit of 1,000 entries in a list.
         let warning_count = if number == 0 { 1_001 } else { 0 };
         dry_run["nodes"] =
-            json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; warning_count]});
+            json!({"static_rows": ROWS, "warnings": vec!["example warning"; warning_count]});
         match (number, args[1]) {
             // Node 0 runs an old agent, which lists every row instead of a count.
             (0, "--dry-run") => {
+                // Pad the rows, so that the answer is about 30 MB long.
                 let padding = " ".repeat(80);
                 let row = format!(r#"{{"ip": "172.18.0.9",{padding}"port": "rtoe-GR_blue"}}"#);
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
@@ -259,7 +266,8 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
 }
 
 /// Builds a cluster with pods named `web` in these namespaces, and agents in `ovn-kubernetes` and
-/// `agents`. Each agent returns its pod's name as the router, which shows which agent was used.
+/// `agents`. Each mock agent puts its own pod name in the `router` field of its `why` report, so
+/// that a test can see which agent was queried.
 fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
     let mut cluster = neighsteer_tests::apiserver::Cluster::new(|pod, _| {
         let mut why = recorded("why");
@@ -268,7 +276,7 @@ fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
     });
     cluster.add_agent(&node(0), |_| {});
     // The pod in `shop` belongs to a tenant. It has the agent's label but must never be used.
-    for (namespace, name) in [("agents", "custom"), ("shop", "tenants-own")] {
+    for (namespace, name) in [("agents", "custom"), ("shop", "impostor")] {
         let agent = json!({
             "metadata": {"name": name, "labels": {"k8s-app": "neighsteer"}},
             "spec": {"nodeName": node(0), "containers": [{"name": "agent"}]},
@@ -283,6 +291,9 @@ fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
     Plugin::new(cluster)
 }
 
+/// For `why`, `-n` normally selects the pod's namespace. It selects the agents' namespace instead if
+/// the pod is given with a different namespace, or if it contains agents and the pod exists in the
+/// context's namespace.
 #[test]
 fn namespace_flag_resolves_to_pod_or_agent_namespace() {
     for (pod_namespaces, flags, expected_pod, expected_agent) in [

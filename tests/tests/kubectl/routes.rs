@@ -2,17 +2,19 @@
 //! whether directly or through a proxy.
 //!
 //! Each check lists the expected request log. A proxy logs `METHOD HOST LOGIN`, with `-` for no
-//! login, and the server logs [`SERVED`]. An empty log means that no request got through.
+//! login, and the server logs [`TOKEN_ACCEPTED`]. An empty log means that no request got through.
 
 use crate::{
-    certificates::{CA, Chain, PLAIN},
-    network::{MockNetwork, NO_ENV, NO_REQUESTS, SERVED},
+    certificates::Chain,
+    network::{MockNetwork, NO_ENV, NO_REQUESTS, TOKEN_ACCEPTED},
 };
+
+const NO_EXTRA_USER_FIELDS: &str = "";
 
 /// Starts a server whose CA certificate is in `ca.crt`. Returns the network and the server's port.
 pub fn start_tls_server() -> (MockNetwork, u16) {
     let mut network = MockNetwork::new();
-    let chain = Chain::new(&[&[CA], &[PLAIN]]);
+    let chain = Chain::signed_by_ca();
     network.write("ca.crt", &chain.root_pem());
     let port = network.start_server(Some(chain.tls()));
     (network, port)
@@ -25,7 +27,7 @@ pub fn cluster_fields(host: &str, port: u16) -> String {
 #[test]
 fn ordinary_kubeconfigs_connect() {
     let (mut network, port) = start_tls_server();
-    let chain = Chain::new(&[&[CA]]);
+    let chain = Chain::self_signed();
     network.write("self-signed.crt", &chain.root_pem());
     // Map the ports in the kubeconfig fixtures to those of the mocks.
     let ports = [
@@ -43,13 +45,13 @@ fn ordinary_kubeconfigs_connect() {
     };
 
     write(include_str!("kubeconfigs/kubeconfig-self-signed.yaml"));
-    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_all_clients(NO_ENV, &[TOKEN_ACCEPTED]);
     write(include_str!("kubeconfigs/kubeconfig-socks5.yaml"));
-    network.expect_from_all(NO_ENV, &["SOCKS [127, 0, 0, 1] -", SERVED]);
+    network.expect_from_all_clients(NO_ENV, &["SOCKS [127, 0, 0, 1] -", TOKEN_ACCEPTED]);
     write(include_str!("kubeconfigs/kubeconfig.yaml"));
     for no_proxy in ["127.0.0.1", "127.0.0.1,", ""] {
         let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", no_proxy)];
-        network.expect_from_all(&variables, &[SERVED]);
+        network.expect_from_all_clients(&variables, &[TOKEN_ACCEPTED]);
     }
     network.write("empty", "");
     network.write(
@@ -57,7 +59,7 @@ fn ordinary_kubeconfigs_connect() {
         "apiVersion: v1\nkind: Config\ncurrent-context: \"\"\nclusters: null\n",
     );
     for files in ["gone.yaml:config", ":empty:unset:config:"] {
-        network.expect_from_kubectl_and_plugin("", &[("KUBECONFIG", files)], &[SERVED]);
+        network.expect_from_kubectl_and_plugin("", &[("KUBECONFIG", files)], &[TOKEN_ACCEPTED]);
     }
 }
 
@@ -66,9 +68,9 @@ fn proxy_env_vars_apply_to_non_loopback_server() {
     let (mut network, port) = start_tls_server();
     let proxy = format!("127.0.0.1:{}", network.http_proxy(port));
     // 0.0.0.0 connects to 127.0.0.1, but Go does not treat it as loopback.
-    network.write_config(&cluster_fields("0.0.0.0", port), "");
-    let direct = &[SERVED][..];
-    let proxied = &["CONNECT 0.0.0.0 -", SERVED][..];
+    network.write_config(&cluster_fields("0.0.0.0", port), NO_EXTRA_USER_FIELDS);
+    let direct = &[TOKEN_ACCEPTED][..];
+    let proxied = &["CONNECT 0.0.0.0 -", TOKEN_ACCEPTED][..];
     for (no_proxy, expected) in [
         ("127.0.0.1,,a/b/c,0.0.0.0:1", proxied),
         ("a.invalid, 0.0.0.0 ,", direct),
@@ -76,11 +78,12 @@ fn proxy_env_vars_apply_to_non_loopback_server() {
         ("0.0.0.0/8", direct),
         ("*", direct),
     ] {
-        network.expect_from_all(&[("https_proxy", &proxy), ("no_proxy", no_proxy)], expected);
+        network
+            .expect_from_all_clients(&[("https_proxy", &proxy), ("no_proxy", no_proxy)], expected);
     }
-    network.expect_from_all(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
+    network.expect_from_all_clients(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
     let refusing_address = format!("127.0.0.1:{}", network.refusing_proxy());
-    network.expect_from_all(&[("HTTPS_PROXY", &refusing_address)], NO_REQUESTS);
+    network.expect_from_all_clients(&[("HTTPS_PROXY", &refusing_address)], NO_REQUESTS);
 }
 
 #[test]
@@ -100,8 +103,11 @@ fn kubeconfig_proxy_overrides_env_and_receives_credentials() {
         ),
     ] {
         let cluster = cluster_fields("api.invalid", port);
-        network.write_config(&format!("{cluster}, proxy-url: '{url}'"), "");
-        network.expect_from_all(&[("NO_PROXY", "*")], &[log_entry, SERVED]);
+        network.write_config(
+            &format!("{cluster}, proxy-url: '{url}'"),
+            NO_EXTRA_USER_FIELDS,
+        );
+        network.expect_from_all_clients(&[("NO_PROXY", "*")], &[log_entry, TOKEN_ACCEPTED]);
     }
 }
 
@@ -110,19 +116,22 @@ fn plain_http_is_proxied_without_tunnel() {
     let mut network = MockNetwork::new();
     let port = network.start_server(None);
     let proxy = format!("http://a:b@127.0.0.1:{}", network.http_proxy(port));
-    network.write_config(&format!("server: '0.0.0.0:{port}'"), "");
+    network.write_config(&format!("server: '0.0.0.0:{port}'"), NO_EXTRA_USER_FIELDS);
     // `YTpi` is the login `a:b` in base64.
-    network.expect_from_all(&[("HTTP_PROXY", &proxy)], &["GET 0.0.0.0 YTpi", SERVED]);
-    network.expect_from_all(&[("HTTPS_PROXY", &proxy)], &[SERVED]);
+    network.expect_from_all_clients(
+        &[("HTTP_PROXY", &proxy)],
+        &["GET 0.0.0.0 YTpi", TOKEN_ACCEPTED],
+    );
+    network.expect_from_all_clients(&[("HTTPS_PROXY", &proxy)], &[TOKEN_ACCEPTED]);
 }
 
 #[test]
 fn flags_override_kubeconfig() {
     let (network, port) = start_tls_server();
-    network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
+    network.write("other.crt", &Chain::self_signed().root_pem());
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: other.crt");
-    network.write_config(&cluster, "");
-    let only_flags =
+    network.write_config(&cluster, NO_EXTRA_USER_FIELDS);
+    let flags_without_kubeconfig =
         format!("-s https://127.0.0.1:{port} --token invented-token --kubeconfig empty");
     network.write("empty", "");
     for (flags, is_served) in [
@@ -135,14 +144,18 @@ fn flags_override_kubeconfig() {
         ("--insecure-skip-tls-verify", true),
         ("--insecure-skip-tls-verify=false", false),
         (
-            &*format!("{only_flags} --certificate-authority ca.crt"),
+            &*format!("{flags_without_kubeconfig} --certificate-authority ca.crt"),
             true,
         ),
     ] {
         network.expect_from_kubectl_and_plugin(
             flags,
             NO_ENV,
-            if is_served { &[SERVED] } else { NO_REQUESTS },
+            if is_served {
+                &[TOKEN_ACCEPTED]
+            } else {
+                NO_REQUESTS
+            },
         );
     }
 }

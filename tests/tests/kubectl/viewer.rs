@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
-use neighsteer_tests::apiserver::{Cluster, Exec, Right};
+use neighsteer_tests::apiserver::{Cluster, Exec, Permission};
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::json;
 
-use crate::{access::parse_roles, error_reply, node, old_agent_reply, plugin::Plugin, recorded};
+use crate::{
+    access::parse_roles, error_reply, healthy_old_agent_reply, node, plugin::Plugin, recorded,
+};
 
 /// Returns the permissions granted by the chart's Role and ClusterRole.
-fn viewer_rights() -> Vec<Right> {
+fn viewer_permissions() -> Vec<Permission> {
     let template = include_str!("../../../deploy/helm/neighsteer/templates/viewer.yaml");
     let template = template.replace("{{ $namespace }}", "ovn-kubernetes");
     // Drop the Helm directives, which leaves plain YAML.
@@ -24,8 +26,11 @@ fn viewer_rights() -> Vec<Right> {
 
 /// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener
 /// on node-002. `exec` handles the commands that the plugin runs in an agent pod.
-fn mixed_cluster_plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
-    let mut cluster = Cluster::new(move |_, args| exec(&args[1..]));
+fn mixed_cluster_plugin(permissions: Option<Vec<Permission>>, exec: fn(&[&str]) -> Exec) -> Plugin {
+    let mut cluster = Cluster::new(move |_, args| {
+        let args_after_program = &args[1..];
+        exec(args_after_program)
+    });
     for number in 0..3 {
         cluster.add_agent(&node(number), |pod| {
             let settings = "metrics = \"0.0.0.0:1\"\nhttp = \"127.0.0.1:9999\"\n";
@@ -35,9 +40,9 @@ fn mixed_cluster_plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -
 
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
-    cluster.rights = rights;
+    cluster.permissions = permissions;
     // Serve port-forwarded HTTP requests. `None` means that nothing listens on the port.
-    cluster.ports = Arc::new(|pod, port, request| {
+    cluster.port_forward_handler = Arc::new(|pod, port, request| {
         let is_current_agent = pod == "agent-node-000";
         let route = request.split([' ', '?']).nth(1)?;
         if pod == "agent-node-002" || port != 9_999 {
@@ -68,7 +73,7 @@ fn mixed_cluster_plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -
 }
 
 /// Turns off permission checks in the mock API server.
-const UNRESTRICTED: Option<Vec<Right>> = None;
+const UNRESTRICTED: Option<Vec<Permission>> = None;
 const PASSIVE_WHY: &str = "why shop/web 172.18.0.1 --passive";
 const READ_ONLY_COMMANDS: [&str; 4] = [
     "status",
@@ -79,7 +84,7 @@ const READ_ONLY_COMMANDS: [&str; 4] = [
 
 #[test]
 fn viewer_can_query_but_not_exec() {
-    let plugin = mixed_cluster_plugin(Some(viewer_rights()), old_agent_reply);
+    let plugin = mixed_cluster_plugin(Some(viewer_permissions()), healthy_old_agent_reply);
     for command in READ_ONLY_COMMANDS {
         plugin
             .run(&format!("{command} --node node-000"))
@@ -122,22 +127,22 @@ fn exec_is_only_a_fallback_for_port_forward() {
         assert!(!output.expect(EXIT_OK, &[]).stdout.contains("exec was used"));
     }
     // node-002 has no listener, so the plugin falls back to exec.
-    mixed_cluster_plugin(UNRESTRICTED, old_agent_reply)
+    mixed_cluster_plugin(UNRESTRICTED, healthy_old_agent_reply)
         .run("status")
         .expect(EXIT_OK, &["node-002"]);
     // The Role in deploy/krew/rbac.yaml permits that fallback.
-    let role = crate::access::shipped_rights().role;
-    mixed_cluster_plugin(Some(role), old_agent_reply)
+    let role = crate::access::shipped_roles().role;
+    mixed_cluster_plugin(Some(role), healthy_old_agent_reply)
         .run("status")
         .expect(EXIT_OK, &["node-002"]);
 }
 
 #[test]
 fn permission_error_suggests_port_forward_over_exec() {
-    let mut rights = viewer_rights();
-    rights.retain(|right| right.resource != "pods/portforward");
+    let mut permissions = viewer_permissions();
+    permissions.retain(|permission| permission.resource != "pods/portforward");
     let missing = ["you lack permission to get pods/portforward in the namespace ovn-kubernetes"];
-    mixed_cluster_plugin(Some(rights), old_agent_reply)
+    mixed_cluster_plugin(Some(permissions), healthy_old_agent_reply)
         .run("incidents")
         .expect(EXIT_ERROR, &missing);
 }

@@ -141,8 +141,8 @@ fn status_and_mirroring_work_under_update_flood() {
         });
         // Trigger more transactions than the mirror can have in flight at once.
         for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
-            rig.source_learns_next_hop(&ip);
-            rig.wait_for_bindings(ip.parse().unwrap(), &[0, 1]);
+            rig.make_source_learn_next_hop(&ip);
+            rig.wait_for_bindings_on_networks(ip.parse().unwrap(), &[0, 1]);
             rig.wait_until_status("a status response", |status| status["version"].is_string());
         }
     });

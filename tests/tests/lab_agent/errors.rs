@@ -8,7 +8,7 @@ use neighsteer_tests::{
     lab::{Lab, binary},
 };
 
-use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
+use crate::rig::{FLOW_COUNT, Rig, STEER, TIMEOUT};
 
 fn assert_refused(output: &Output, expected: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -68,7 +68,7 @@ fn missing_database_socket_is_reported() {
 
 #[test]
 fn bridge_without_uplink_is_reported() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     rig.lab
         .vsctl(["remove", "bridge", "br-ex", "external_ids", "bridge-uplink"])
         .unwrap();
@@ -106,7 +106,7 @@ fn uplink_in_another_namespace_is_reported() {
         .unwrap();
     let error = rig.wait_for_status("a steered bridge", |status| {
         let bridges = status["steering"].as_array()?;
-        let steered = bridges.iter().any(|bridge| bridge["flows"] == FLOWS);
+        let steered = bridges.iter().any(|bridge| bridge["flows"] == FLOW_COUNT);
         let error = status["datapath"][0]["error"].as_str()?;
         steered.then(|| error.to_owned())
     });

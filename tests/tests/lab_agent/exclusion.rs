@@ -19,13 +19,13 @@ fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
     rig.wait_for_status("pending writes", |status| {
         status["mirror"]["br-ex"]["lag_ms"].as_u64()
     });
-    rig.wait_for_bindings(address, &[0]);
+    rig.wait_for_bindings_on_networks(address, &[0]);
 }
 
 #[test]
 fn agent_mirrors_only_while_holding_chassis_lock() {
     let rig = Rig::with_udns(2);
-    let first_holder = LockHolder::start(&rig, "steal");
+    let first_holder = LockHolder::steal(&rig);
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
     rig.wait_until_status("another client to hold the lock", |status| {
@@ -49,18 +49,18 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     let first_ip = "172.18.7.7".parse().unwrap();
     let second_ip = "172.18.7.8".parse().unwrap();
     // A row learnt without the lock is only mirrored once the other client releases it.
-    rig.source_learns_next_hop("172.18.7.7");
+    rig.make_source_learn_next_hop("172.18.7.7");
     assert_not_mirrored(&rig, first_ip);
     drop(first_holder);
     wait_for_lock(&rig, "held");
-    rig.wait_for_bindings(first_ip, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(first_ip, &[0, 1, 2]);
 
     // The same applies when the lock is stolen from an agent that is already mirroring.
-    let second_holder = LockHolder::start(&rig, "steal");
+    let second_holder = LockHolder::steal(&rig);
     wait_for_lock(&rig, "stolen");
-    rig.source_learns_next_hop("172.18.7.8");
+    rig.make_source_learn_next_hop("172.18.7.8");
     assert_not_mirrored(&rig, second_ip);
     drop(second_holder);
     wait_for_lock(&rig, "held");
-    rig.wait_for_bindings(second_ip, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(second_ip, &[0, 1, 2]);
 }

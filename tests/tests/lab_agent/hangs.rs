@@ -149,7 +149,7 @@ fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
 
 #[test]
 fn systemd_keepalives_continue_while_other_daemons_hang() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let MockSystemd {
         socket,
         mut command,

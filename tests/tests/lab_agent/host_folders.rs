@@ -14,7 +14,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, TIMEOUT, wait_for_steering_and_mirroring},
+    rig::{FLOW_COUNT, Rig, STEER, TIMEOUT, wait_for_steering_and_mirroring},
     starts::assert_steers_without_datapath,
 };
 
@@ -45,7 +45,7 @@ fn run_directory(rig: &Rig) -> PathBuf {
 }
 
 /// Starts a steering agent in a pod where the host directory `missing` is unavailable.
-fn start_agent_without_dir(rig: &Rig, missing: Option<&str>, flags: &[&str]) -> AgentProcess {
+fn start_agent_pod(rig: &Rig, missing: Option<&str>, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
     start_in_pod(rig, &Pod::steering(), missing, &arguments)
 }
@@ -81,7 +81,7 @@ fn start_in_pod(rig: &Rig, pod: &Pod, missing: Option<&str>, arguments: &[&str])
 
 #[test]
 fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     fs::create_dir(rig.lab.state_directory()).unwrap();
     let pod = Pod::steering();
     let host_dirs: BTreeSet<&str> = pod.host_folders().into_iter().map(|(dir, _)| dir).collect();
@@ -89,13 +89,13 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
     for dir in host_dirs {
         // Only bpffs is optional: without it, the agent steers but attaches no eBPF program.
         if dir == "/sys/fs/bpf" {
-            let mut agent = start_agent_without_dir(&rig, Some(dir), &[]);
+            let mut agent = start_agent_pod(&rig, Some(dir), &[]);
             assert_steers_without_datapath(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
             assert!(agent.terminate(TIMEOUT).unwrap().success());
             assert!(rig.run(&["cleanup"]).status.success());
             continue;
         }
-        let mut agent = start_agent_without_dir(&rig, Some(dir), &["--startup-timeout", "1"]);
+        let mut agent = start_agent_pod(&rig, Some(dir), &["--startup-timeout", "1"]);
         assert!(!agent.wait(TIMEOUT).unwrap().success());
         let log = agent.log();
         let last = log.lines().last().unwrap_or_default();
@@ -104,7 +104,8 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
         assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
     }
 
-    let mut agent = start_agent_without_dir(&rig, None, &["--check-interval", "1"]);
+    let missing_dir = None;
+    let mut agent = start_agent_pod(&rig, missing_dir, &["--check-interval", "1"]);
     wait_for_steering_and_mirroring(&rig, "172.18.7.2");
     rig.wait_until_status("the eBPF program to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
@@ -116,12 +117,12 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
     assert!(log.contains("/var/run/openvswitch was deleted"), "{log}");
-    assert_eq!(rig.our_flows().len(), FLOWS);
+    assert_eq!(rig.our_flows().len(), FLOW_COUNT);
 }
 
 #[test]
 fn uninstall_pod_removes_all_steering_state() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     // `cleanup` would keep the static FDB entry if OVN-Kubernetes' flows were present.
     rig.remove_ovnkube_flows();
     let mut agent = rig.steering_agent();

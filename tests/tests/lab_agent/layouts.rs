@@ -2,7 +2,7 @@
 //! port, Open vSwitch bonds, DPDK ports and a separate egress-gateway bridge.
 //!
 //! *Followers* are the gateway routers that get their MAC bindings from the default network's
-//! router. `wait_for_bindings` takes the numbers of the networks that must have a binding.
+//! router.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -10,8 +10,8 @@ use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     frames::{Arp, Mac, Tag, arp_announcement},
     lab::{
-        BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
-        EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, MEMBERS, NODE_IPV4, Network,
+        BOND_MEMBERS, BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
+        EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network,
         UPLINK_PATCH,
     },
 };
@@ -20,6 +20,8 @@ use serde_json::{Value, json};
 use crate::rig::{self, COOKIE, Rig, STEER, eventually};
 
 const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
+const NO_VLAN: Option<u16> = None;
+const STEERING_PRIORITY: &str = "priority=52";
 
 /// Reruns `command` until it exits with `code` and its output contains `text`.
 fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
@@ -65,11 +67,11 @@ fn wait_for_steering(rig: &Rig, bridge: &str, program_count: usize) {
     });
 }
 
-/// Returns the number of frames matching `kind` and `decision` on each bond member, in `MEMBERS`
+/// Returns the number of frames matching `kind` and `decision` on each bond member, in `BOND_MEMBERS`
 /// order.
 fn frames_per_member(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
     let stats = rig.stats().unwrap();
-    MEMBERS.map(|member| {
+    BOND_MEMBERS.map(|member| {
         let stats = stats
             .iter()
             .find(|stats| stats["interface"] == member)
@@ -91,8 +93,10 @@ fn steered_replies(rig: &Rig) -> [u64; 2] {
 /// Fails each bond member in turn. Followers must resolve new neighbours through the other member.
 fn assert_bond_failover(rig: &Rig) {
     for (failed_index, surviving_index) in [(0, 1), (1, 0)] {
-        rig.lab.set_carrier(MEMBERS[failed_index], false).unwrap();
-        let no_carrier = format!("{} (no carrier)", MEMBERS[failed_index]);
+        rig.lab
+            .set_carrier(BOND_MEMBERS[failed_index], false)
+            .unwrap();
+        let no_carrier = format!("{} (no carrier)", BOND_MEMBERS[failed_index]);
         wait_for_output(rig, &["status"], EXIT_OK, &no_carrier);
         wait_for_output(rig, &["topology"], EXIT_OK, &no_carrier);
 
@@ -100,7 +104,7 @@ fn assert_bond_failover(rig: &Rig) {
         let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed_index).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
         wait_for_ping(rig, Network(1), neighbour);
-        rig.wait_for_bindings(neighbour, &[0, 1]);
+        rig.wait_for_bindings_on_networks(neighbour, &[0, 1]);
         assert!(steered_replies(rig)[surviving_index] > before[surviving_index]);
         wait_for_output(
             rig,
@@ -118,10 +122,12 @@ fn assert_bond_failover(rig: &Rig) {
                 .any(|line| line.starts_with("warning") && line.contains(&no_carrier)),
             "{doctor}"
         );
-        rig.lab.set_carrier(MEMBERS[failed_index], true).unwrap();
+        rig.lab
+            .set_carrier(BOND_MEMBERS[failed_index], true)
+            .unwrap();
     }
 
-    for member in MEMBERS {
+    for member in BOND_MEMBERS {
         rig.lab.set_carrier(member, false).unwrap();
     }
     let why = ["why", "tenant-1", "172.18.5.1"];
@@ -131,10 +137,10 @@ fn assert_bond_failover(rig: &Rig) {
 #[test]
 fn bond_behind_patch_port_is_steered_across_failover() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
-    let bond_location = BondOn::PhysicalBridge(None);
+    let bond_location = BondOn::PhysicalBridge(NO_VLAN);
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
-    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
+    wait_for_steering(&rig, BRIDGE, BOND_MEMBERS.len());
     let uplink_description = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
     wait_for_output(&rig, &["topology"], EXIT_OK, uplink_description);
     wait_for_output(
@@ -145,7 +151,7 @@ fn bond_behind_patch_port_is_steered_across_failover() {
     );
     wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
     wait_for_ping(&rig, Network(1), GATEWAY_IPV6);
-    rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(GATEWAY_IPV6.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
     wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by patch-ex-to-phy");
     assert_bond_failover(&rig);
@@ -158,7 +164,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     let bond_location = BondOn::PhysicalBridge(Some(access_vlan));
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
-    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
+    wait_for_steering(&rig, BRIDGE, BOND_MEMBERS.len());
 
     wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
@@ -229,14 +235,14 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
     lab.bond_uplink(BondOn::ExternalBridge, FlowSet::Base)
         .unwrap();
     let _agent = rig.agent(&STEER);
-    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
+    wait_for_steering(&rig, BRIDGE, BOND_MEMBERS.len());
 
-    for member in MEMBERS {
+    for member in BOND_MEMBERS {
         let in_port = format!("in_port={},", lab.ofport(member).unwrap());
         let (_, flow_count) = lab
-            .flow_counters(&[COOKIE, "priority=52", &in_port])
+            .flow_counters(&[COOKIE, STEERING_PRIORITY, &in_port])
             .unwrap();
-        assert_eq!(flow_count, 4);
+        assert_eq!(flow_count, 4, "one flow each for ARP, NS, NA and RA");
     }
 
     wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
@@ -244,7 +250,7 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
     wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by bond0");
 
-    lab.set_carrier(MEMBERS[0], false).unwrap();
+    lab.set_carrier(BOND_MEMBERS[0], false).unwrap();
     wait_for_output(
         &rig,
         &["status"],
@@ -255,7 +261,7 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
     let neighbour = IpAddr::from([172, 18, 5, 1]);
     lab.add_external_host(neighbour).unwrap();
     wait_for_ping(&rig, Network(1), neighbour);
-    rig.wait_for_bindings(neighbour, &[0, 1]);
+    rig.wait_for_bindings_on_networks(neighbour, &[0, 1]);
     wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
     wait_for_output(&rig, &why, EXIT_OK, "nothing is wrong");
 }
@@ -304,7 +310,7 @@ fn egress_gateway_bridge_forms_separate_group() {
     }
 
     wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
-    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
     wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by");
     wait_for_output(&rig, &["bindings"], EXIT_OK, EGRESS_BRIDGE);
@@ -345,7 +351,7 @@ fn egress_gateway_bridge_forms_separate_group() {
 fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     rig.lab
-        .bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
+        .bond_uplink(BondOn::PhysicalBridge(NO_VLAN), FlowSet::Legacy)
         .unwrap();
     rig.lab.vsctl(["del-port", "patch-phy-to-ex"]).unwrap();
     let mut commands = "-- add-port br-phy p0 -- set interface p0 type=dpdk".to_owned();
@@ -374,7 +380,7 @@ fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
     wait_for_steering(&rig, BRIDGE, attached_programs);
 
     wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
-    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(GATEWAY_IPV4.into(), &[0, 1, 2]);
     wait_for_output(
         &rig,
         &["status"],

@@ -4,15 +4,15 @@
 use neighsteer_tests::{
     exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK},
     lab::{Daemon, Lab, Network},
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::Value;
 
-use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
+use crate::rig::{FLOW_COUNT, Rig, STEER, TIMEOUT};
 
 #[test]
 fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(EXIT_OK), "{}", agent.log());
@@ -20,7 +20,7 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
 
     let _agent = rig.steering_agent();
     let bridge = &rig.status()["steering"][0];
-    assert_eq!(bridge["flows_added"], FLOWS);
+    assert_eq!(bridge["flows_added"], FLOW_COUNT);
     // One no-flood flag for each UDN's patch port.
     assert_eq!(bridge["flags_changed"], 2);
     assert_eq!(bridge["fdb_changed"], 0);
@@ -28,7 +28,7 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
 
 #[test]
 fn cleanup_reverts_only_the_agents_changes() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(3));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(3));
     rig.remove_ovnkube_flows();
     // Simulate another program having set no-flood on one port.
     for network in rig.lab.udns() {
@@ -51,7 +51,7 @@ fn cleanup_reverts_only_the_agents_changes() {
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
     let mut dry_run_report = cleanup(&["--dry-run"]);
-    assert_eq!(rig.our_flows().len(), FLOWS);
+    assert_eq!(rig.our_flows().len(), FLOW_COUNT);
 
     agent.kill().unwrap();
     assert_eq!(cleanup(&["--dry-run"]), dry_run_report);
@@ -78,22 +78,23 @@ fn cleanup_reverts_only_the_agents_changes() {
     );
 }
 
+/// ovnkube-node writes the same FDB entry, so it must remain however steering ends.
 #[test]
 fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
-    for teardown in ["cleanup", "gate", "pause"] {
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
+    for teardown in ["cleanup", "restart without steering", "pause"] {
         // Reproduce the order after an ovs-vswitchd restart: the agent writes the entry first, then
         // ovnkube-node writes it again.
         assert!(!rig.lab.has_static_fdb_entry().unwrap());
         let mut agent = rig.steering_agent();
         rig.lab.add_static_fdb_entry().unwrap();
         if teardown == "pause" {
-            stdout(&mut rig.query(&["pause"]));
+            run_checked(&mut rig.query(&["pause"]));
         }
         agent.terminate(TIMEOUT).unwrap();
         if teardown == "cleanup" {
             assert!(rig.run(&["cleanup"]).status.success());
-        } else if teardown == "gate" {
+        } else if teardown == "restart without steering" {
             // Without flags the steering gate is off, so this agent undoes the steering.
             let _observer = rig.agent(&[]);
             rig.wait_until_status("steering to converge", |status| {
@@ -148,7 +149,7 @@ fn cleanup_discards_state_for_deleted_bridge() {
 
 #[test]
 fn cleanup_removes_flows_despite_corrupt_state_file() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let mut agent = rig.steering_agent();
     agent.terminate(TIMEOUT).unwrap();
     let file = rig.lab.state_directory().join("state.json");
@@ -187,11 +188,11 @@ fn dry_run_lists_extra_bridge_ports_as_attach_targets() {
 
 #[test]
 fn dry_run_reports_changes_without_applying_them() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
-    rig.source_learns("172.18.7.7");
+    rig.insert_source_binding("172.18.7.7");
     let flows = rig.lab.flows("br-ex").unwrap();
     let output = rig.run(&[&["agent", "--dry-run", "--output", "json"], &STEER[..]].concat());
     assert!(output.status.success(), "{output:?}");
@@ -205,9 +206,9 @@ fn dry_run_reports_changes_without_applying_them() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        // The 12 extra flows are the fallback flows and their overrides, the PCP flows, and the
-        // lease flow and its spacer.
-        FLOWS + 12,
+        // A dry run also lists 12 auxiliary flows: those that take over after a crash, those that
+        // override them until then, those that tc offload needs, and the lease and its spacer.
+        FLOW_COUNT + 12,
         "{report}"
     );
     assert_eq!(bridge["no_flood"].as_array().unwrap().len(), 2, "{report}");
@@ -232,8 +233,8 @@ fn read_only_commands_agree_with_the_agents_changes() {
     let _agent = rig.steering_agent();
     let after = rig.run(&["flows", "--diff"]);
     assert_eq!(after.status.code(), Some(EXIT_OK), "{after:?}");
-    rig.source_learns_next_hop("172.18.7.7");
-    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
+    rig.make_source_learn_next_hop("172.18.7.7");
+    rig.wait_for_bindings_on_networks("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
     let bindings = rig.run(&["bindings", "--output", "json"]);
     assert_eq!(bindings.status.code(), Some(EXIT_OK), "{bindings:?}");
 }

@@ -3,7 +3,6 @@
 //!
 //! To *mirror* is to copy MAC binding rows from the *source*, the gateway router of the default
 //! network (network 0), to the *followers*, the routers of the UDNs (networks 1 and up).
-//! `wait_for_bindings` takes the numbers of the networks that must have a binding.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
@@ -16,7 +15,7 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network},
 };
 
-use crate::rig::{LockHolder, PING, Rig, eventually, now_ms};
+use crate::rig::{LockHolder, PING_TIMEOUT, Rig, eventually, now_ms};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
@@ -37,13 +36,13 @@ fn first_packet_to_unresolved_host_is_answered() {
     for host in [HOST, HOST6] {
         rig.lab.add_external_host(host).unwrap();
         assert!(rig.lab.mac_bindings(host).unwrap().is_empty());
-        let answer = rig.lab.ping(Network(3), host, PING).unwrap();
+        let answer = rig.lab.ping(Network(3), host, PING_TIMEOUT).unwrap();
         assert!(
             answer.is_some(),
             "the packet to {host} that OVN buffered was not answered: {}",
             rig.status()
         );
-        rig.wait_for_bindings(host, &[0, 1, 2, 3]);
+        rig.wait_for_bindings_on_networks(host, &[0, 1, 2, 3]);
     }
     // Other clients may see the rows before the server acknowledges the commit to the agent.
     rig.wait_until_status("no lag, and a latency sample for each host", |status| {
@@ -70,9 +69,9 @@ fn new_follower_receives_existing_bindings() {
             Duration::ZERO,
         )
         .unwrap();
-    rig.wait_for_bindings(HOST, &[0, 1]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1]);
     rig.lab.add_udn(2).unwrap();
-    rig.wait_for_bindings(HOST, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1, 2]);
 }
 
 #[test]
@@ -81,11 +80,11 @@ fn announced_mac_change_reaches_every_follower() {
     let _agent = rig.steering_agent();
     assert!(
         rig.lab
-            .ping(Network(2), IpAddr::V4(GATEWAY_IPV4), PING)
+            .ping(Network(2), IpAddr::V4(GATEWAY_IPV4), PING_TIMEOUT)
             .unwrap()
             .is_some()
     );
-    rig.wait_for_bindings(IpAddr::V4(GATEWAY_IPV4), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(IpAddr::V4(GATEWAY_IPV4), &[0, 1, 2]);
     rig.lab
         .send_from_outside(&[arp_announcement(HOST_MAC, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
@@ -105,11 +104,11 @@ fn deleted_follower_row_is_restored_from_source() {
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     rig.ping(Network(2), gateway);
-    rig.wait_for_bindings(gateway, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2]);
     rig.lab
         .delete_mac_binding(Network(2), &gateway.to_string())
         .unwrap();
-    rig.wait_for_bindings(gateway, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2]);
     rig.ping(Network(2), gateway);
 }
 
@@ -123,7 +122,7 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
     rig.lab
         .send_from_outside(&[reply(off_subnet)], Duration::ZERO)
         .unwrap();
-    rig.wait_for_bindings(off_subnet.into(), &[0]);
+    rig.wait_for_bindings_on_networks(off_subnet.into(), &[0]);
 
     for (ip, mac) in [
         ("172.18.7.8", "ff:ff:ff:ff:ff:ff"),
@@ -137,9 +136,9 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
     rig.lab
         .send_from_outside(&[reply(Ipv4Addr::new(172, 18, 7, 7))], Duration::ZERO)
         .unwrap();
-    rig.wait_for_bindings(HOST, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1, 2]);
     for ip in [off_subnet, [172, 18, 7, 8].into(), [172, 18, 7, 9].into()] {
-        rig.wait_for_bindings(ip.into(), &[0]);
+        rig.wait_for_bindings_on_networks(ip.into(), &[0]);
     }
 }
 
@@ -148,7 +147,7 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
     let rig = Rig::with_udns(2).mirroring_to_all();
     let _agent = rig.steering_agent();
     insert_binding(&rig, Network::DEFAULT, "172.18.7.7", &HOST_MAC.to_string());
-    rig.wait_for_bindings(HOST, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1, 2]);
 
     rig.lab
         .delete_mac_binding(Network::DEFAULT, "172.18.7.7")
@@ -156,8 +155,8 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
     // The mirror works in order: once the next binding is mirrored, the deletion has been
     // processed.
     insert_binding(&rig, Network::DEFAULT, "172.18.7.8", &HOST_MAC.to_string());
-    rig.wait_for_bindings("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
-    rig.wait_for_bindings(HOST, &[1, 2]);
+    rig.wait_for_bindings_on_networks("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(HOST, &[1, 2]);
 }
 
 #[test]
@@ -174,7 +173,7 @@ fn malformed_rows_are_counted_and_skipped() {
     }
 
     insert_binding(&rig, Network::DEFAULT, "172.18.7.7", "02:AA:00:00:00:09");
-    rig.wait_for_bindings(HOST, &[0, 1]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1]);
 
     let rows = rig.lab.all_mac_bindings().unwrap();
     let follower_ips: Vec<&str> = rows
@@ -197,11 +196,11 @@ fn missing_follower_rows_are_inserted_at_startup() {
     let rig = Rig::with_udns(2).mirroring_to_all();
     insert_binding(&rig, Network::DEFAULT, "172.18.7.7", &HOST_MAC.to_string());
     insert_binding(&rig, Network(1), "172.18.7.7", &HOST_MAC.to_string());
-    rig.wait_for_bindings(HOST, &[0, 1]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1]);
 
     let _agent = rig.steering_agent();
     // At startup, the mirror inserts missing rows and leaves correct rows alone.
-    rig.wait_for_bindings(HOST, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(HOST, &[0, 1, 2]);
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
     let written: u64 = writes
         .as_object()
@@ -221,12 +220,12 @@ fn unanswered_requests_expire_while_lock_is_lost() {
     let _agent = rig.steering_agent_with(&[
         "--steer",
         "--mirror-compare-interval=1",
-        crate::rig::LONG_GRACE,
+        crate::rig::LONG_MIRROR_GRACE_FLAG,
     ]);
     rig.wait_for_lease();
 
     // Another client takes the agent's database lock, so the agent stops mirroring and steering.
-    let _holder = LockHolder::start(&rig, "steal");
+    let _holder = LockHolder::steal(&rig);
     rig.wait_for_lease_removal();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();

@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    frames::{neighbor_advertisement, who_has},
+    frames::{broadcast_arp_request, neighbor_advertisement},
     lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6},
     monitoring::http_get,
 };
 
-use crate::rig::{Rig, STEER_WITHOUT_LEASE, TIMEOUT, eventually, gateway_reply, packets};
+use crate::rig::{Rig, STEER_PERMANENTLY, TIMEOUT, eventually, gateway_reply, packets};
 
 fn frames() -> [Vec<u8>; 3] {
     [
         gateway_reply(),
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
-        who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
+        broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
     ]
 }
 
@@ -71,7 +71,7 @@ fn mac_binding_transaction_comments(rig: &Rig) -> Vec<String> {
 
 #[test]
 fn observer_counts_frames_and_changes_nothing() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
     let no_flood_before = rig.lab.no_flood_ports().unwrap();
     let _agent = rig.agent(&[]);
@@ -89,13 +89,13 @@ fn observer_counts_frames_and_changes_nothing() {
 
 #[test]
 fn counters_and_steering_survive_agent_crash() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
-    let mut agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
+    let mut agent = rig.steering_agent_with(&STEER_PERMANENTLY);
     send_and_wait(&rig, 5);
     agent.kill().unwrap();
     send_and_wait(&rig, 5);
     let before = frame_counts(&rig);
-    let _agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
+    let _agent = rig.steering_agent_with(&STEER_PERMANENTLY);
     let status = rig.status();
     assert_eq!(
         status["steering"][0]["flows_added"], 0,

@@ -30,7 +30,7 @@ struct Host {
 
 impl Host {
     fn start() -> Self {
-        let builder = Lab::builder().manager(false).switch_user(OVS_UID);
+        let builder = Lab::builder().run_manager(false).switch_user(OVS_UID);
         let rig = Rig::new(builder.udns(1));
         let lab = &rig.lab;
         let dir = rig.lab.directory();
@@ -52,7 +52,8 @@ impl Host {
             };
             symlink(entry.path(), link).unwrap();
         }
-        // The chassis-specific key keeps the lab's ovn-controller on the real socket path.
+        // Set `ovn-remote` to the path inside OpenShift's OVN pod. The lab has no socket there, so
+        // its ovn-controller gets the real path from the chassis-specific key, which overrides it.
         let chassis_remote = format!(
             "external_ids:ovn-remote-{}={}",
             lab.chassis(),

@@ -30,7 +30,7 @@ fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
 
 #[test]
 fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let lab = &rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
     let before = lab.bridge_state().unwrap();

@@ -10,6 +10,6 @@ pub fn wait_for_steering_and_mirroring(rig: &Rig, neighbour: &str) {
     rig.wait_until_status("steering", |status| {
         bridge(status, BRIDGE).is_some_and(|bridge| is_steered(status, bridge))
     });
-    rig.source_learns_next_hop(neighbour);
-    rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);
+    rig.make_source_learn_next_hop(neighbour);
+    rig.wait_for_bindings_on_networks(neighbour.parse().unwrap(), &[0, 1]);
 }

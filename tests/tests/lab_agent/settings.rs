@@ -7,7 +7,7 @@ use neighsteer_tests::{exit_code::EXIT_ERROR, lab::binary};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::rig::{FLOWS, Rig, TIMEOUT, eventually};
+use crate::rig::{FLOW_COUNT, Rig, TIMEOUT, eventually};
 
 /// The two feature gates that together turn steering on.
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
@@ -28,7 +28,7 @@ fn sighup_applies_valid_settings_and_rejects_invalid_ones() {
     agent.signal(Signal::SIGHUP).unwrap();
     wait_for_gate("steering to be on", true);
     rig.wait_until_status("the steering flows", |status| {
-        status["steering"][0]["flows"] == FLOWS
+        status["steering"][0]["flows"] == FLOW_COUNT
     });
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
@@ -253,6 +253,7 @@ fn invalid_file_or_variable_produces_one_line_error() {
             "mirror_rows = 1\nmirror-rows = 2",
             "mirror-rows is set twice",
         ),
+        // The error must name the variable even if the file also has a setting.
         (
             "NEIGHSTEER_MIRROR=some",
             "tag = 1",

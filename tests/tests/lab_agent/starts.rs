@@ -21,9 +21,12 @@ use neighsteer_tests::{
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use crate::rig::{
-    COOKIE, FLOWS, Rig, STEER, STEER_WITHOUT_LEASE, TIMEOUT, eventually, gateway_reply, packets,
+    COOKIE, FLOW_COUNT, Rig, STEER, STEER_PERMANENTLY, TIMEOUT, eventually, gateway_reply, packets,
     wait_for_steering_and_mirroring,
 };
+
+/// The end of the warning that the agent logs while it waits for a database.
+const DATABASE_WAIT_WARNING: &str = "for a database";
 
 /// Sends one ARP reply, and returns how many the datapath has counted so far.
 fn send_reply_and_read_count(rig: &Rig) -> u64 {
@@ -57,7 +60,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
         if version == "v2" {
             fs::remove_file(&checks_map).unwrap()
         } else {
-            fs::rename(&checks_map, checks_map.with_file_name("later")).unwrap()
+            fs::rename(&checks_map, checks_map.with_file_name("unknown_map")).unwrap()
         }
         let mut agent = rig.agent(&STEER);
         wait_for_steering_and_mirroring(&rig, neighbour);
@@ -74,7 +77,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
 /// Older agents could steer by matching a packet mark set by their eBPF program.
 #[test]
 fn legacy_mark_based_flows_are_replaced() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     for flow in [
         "priority=52,in_port=1,pkt_mark=0x6e730034,actions=load:0->NXM_NX_PKT_MARK[],output:2,NORMAL",
         "priority=51,in_port=1,arp,actions=output:2,NORMAL",
@@ -88,7 +91,7 @@ fn legacy_mark_based_flows_are_replaced() {
     let is_legacy =
         |flow: &String| flow.contains("pkt_mark=0x6e730034") || flow.contains("priority=51");
     assert!(
-        flows.len() == FLOWS && !flows.iter().any(is_legacy),
+        flows.len() == FLOW_COUNT && !flows.iter().any(is_legacy),
         "{flows:#?}"
     );
 }
@@ -248,8 +251,8 @@ fn full_file_system_delays_steering_but_not_mirroring() {
             .filter_map(|bridge| bridge["last_error"].as_str())
             .any(|error| error.contains("No space left"))
     });
-    rig.source_learns_next_hop("172.18.7.7");
-    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
+    rig.make_source_learn_next_hop("172.18.7.7");
+    rig.wait_for_bindings_on_networks("172.18.7.7".parse().unwrap(), &[0, 1]);
     // The agent must not modify the bridge unless it can record the change in its state file.
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
@@ -323,7 +326,7 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
 
 #[test]
 fn pause_works_on_full_file_system() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     // While OVN-Kubernetes has flows on the bridge, `pause` keeps the static FDB entry for it.
     rig.remove_ovnkube_flows();
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
@@ -356,11 +359,9 @@ fn pause_works_on_full_file_system() {
 
 #[test]
 fn cleanup_removes_flows_even_if_state_cannot_be_saved() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
-    rig.steering_agent_with(&STEER_WITHOUT_LEASE)
-        .kill()
-        .unwrap();
+    rig.steering_agent_with(&STEER_PERMANENTLY).kill().unwrap();
     assert_ne!(rig.our_flows(), Vec::<String>::new());
     let file = rig.lab.state_directory().join("state.json");
     // Record a bridge that no longer exists, so that `cleanup` has to rewrite the state file.
@@ -391,7 +392,7 @@ fn agent_waits_for_missing_database_socket() {
         drop(fs::remove_file(socket));
         assert!(!Path::new(socket).exists());
         let mut agent = rig.agent(&STEER);
-        agent.wait_for_log("for a database", TIMEOUT).unwrap();
+        agent.wait_for_log(DATABASE_WAIT_WARNING, TIMEOUT).unwrap();
         let status = rig.status_command().output().unwrap();
         assert_eq!(status.status.code(), Some(EXIT_ERROR));
         let stderr = String::from_utf8_lossy(&status.stderr);
@@ -401,7 +402,7 @@ fn agent_waits_for_missing_database_socket() {
         rig.wait_until_status("the mirror to sync", |status| {
             status["mirror"]["br-ex"]["synced"] == true
         });
-        assert_eq!(agent.log().matches("for a database").count(), 1);
+        assert_eq!(agent.log().matches(DATABASE_WAIT_WARNING).count(), 1);
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 }
@@ -422,7 +423,7 @@ fn agent_exits_on_sigterm_while_waiting_for_database() {
     let mut agent = command.spawn().unwrap();
 
     let check_log = || match fs::read_to_string(&log).unwrap() {
-        text if text.contains("for a database") => Ok(()),
+        text if text.contains(DATABASE_WAIT_WARNING) => Ok(()),
         text => Err(text),
     };
     let wait_result = wait_until(TIMEOUT, "the agent to wait", check_log);
@@ -484,5 +485,5 @@ fn ovn_sockets_are_discovered_in_ovs_run_directory() {
     // Dropping the reader closes the pipe, which makes the watcher exit.
     BufReader::new(output).read_line(&mut line).unwrap();
     assert!(watcher.wait().unwrap().success());
-    assert!(line.contains("br-ex bindings of"), "{line}");
+    assert!(line.contains("br-ex source:"), "{line}");
 }

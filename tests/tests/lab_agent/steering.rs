@@ -10,7 +10,9 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV6, Network},
 };
 
-use crate::rig::{FLOWS, Rig, STEER, STEER_WITHOUT_LEASE, eventually, gateway_reply, is_planned};
+use crate::rig::{
+    FLOW_COUNT, Rig, STEER, STEER_PERMANENTLY, eventually, gateway_reply, has_agent_cookie,
+};
 
 fn advertisement() -> Vec<u8> {
     neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6)
@@ -73,25 +75,28 @@ fn no_flood_is_set_only_on_followers() {
 
 #[test]
 fn steering_is_restored_after_vswitchd_restart() {
-    let mut rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let mut rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows to be added", |status| {
-        status["steering"][0]["flows_added"] == FLOWS
+        status["steering"][0]["flows_added"] == FLOW_COUNT
     });
 
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
     eventually("the flows, port flags and FDB entry to be restored", || {
         // The bridge is briefly unavailable after the restart.
-        let Ok(flows) = rig.lab.merged_flows("br-ex") else {
+        let Ok(flows) = rig.lab.normalised_flows("br-ex") else {
             return Err("the bridge is unavailable".to_owned());
         };
         let Ok(no_flood_ports) = rig.lab.no_flood_ports() else {
             return Err("the bridge is unavailable".to_owned());
         };
-        let flows: Vec<_> = flows.into_iter().filter(|flow| is_planned(flow)).collect();
+        let flows: Vec<_> = flows
+            .into_iter()
+            .filter(|flow| has_agent_cookie(flow))
+            .collect();
         let has_fdb_entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
-        if flows.len() == FLOWS && no_flood_ports.len() == 2 && has_fdb_entry {
+        if flows.len() == FLOW_COUNT && no_flood_ports.len() == 2 && has_fdb_entry {
             Ok(())
         } else {
             Err(format!(
@@ -103,10 +108,10 @@ fn steering_is_restored_after_vswitchd_restart() {
 
 #[test]
 fn agent_writes_nothing_on_idle_node() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows to be added", |status| {
-        status["steering"][0]["flows_added"] == FLOWS
+        status["steering"][0]["flows_added"] == FLOW_COUNT
     });
 
     let change_counts = || {
@@ -142,7 +147,7 @@ fn agent_writes_nothing_on_idle_node() {
 
 #[test]
 fn foreign_flows_are_left_untouched() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let switch = rig.lab.management_remote("br-ex");
     let foreign = format!(
         "cookie=0xdeff105,table=0,priority=52,in_port=1,dl_dst={BRIDGE_MAC},arp,actions=NORMAL"
@@ -173,17 +178,15 @@ fn foreign_flows_are_left_untouched() {
 
 #[test]
 fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     rig.remove_ovnkube_flows();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
-    rig.steering_agent_with(&STEER_WITHOUT_LEASE)
-        .kill()
-        .unwrap();
-    assert_eq!(rig.our_flows().len(), FLOWS);
+    rig.steering_agent_with(&STEER_PERMANENTLY).kill().unwrap();
+    assert_eq!(rig.our_flows().len(), FLOW_COUNT);
 
     let _agent = rig.agent(&[]);
     rig.wait_until_status("steering to converge", |status| {
@@ -201,12 +204,17 @@ fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
 
 #[test]
 fn routers_still_learn_neighbours_after_agent_dies() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([2]));
+    let rig = Rig::new(
+        Lab::builder()
+            .run_manager(false)
+            .udns(2)
+            .pods_on_networks([2]),
+    );
     let mut agent = rig.steering_agent();
     agent.kill().unwrap();
     assert_eq!(
         rig.our_flows().len(),
-        FLOWS,
+        FLOW_COUNT,
         "flows should outlive the agent"
     );
     // The lease is a flow that expires unless the agent renews it. Steering ends with it.
@@ -216,6 +224,6 @@ fn routers_still_learn_neighbours_after_agent_dies() {
         rig.lab.add_external_host(host).unwrap();
         let answer = rig.lab.ping(Network(2), host, Duration::from_secs(10));
         assert!(answer.unwrap().is_some(), "{host}");
-        rig.wait_for_bindings(host, &[0, 2]);
+        rig.wait_for_bindings_on_networks(host, &[0, 2]);
     }
 }

@@ -129,7 +129,7 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
             .is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
     });
 
-    rig.source_learns(HOST);
+    rig.insert_source_binding(HOST);
     watcher.wait_for_records("both followers to sync", |records| {
         is_fully_mirrored(records, HOST, 2)
     });
@@ -151,7 +151,7 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
     watcher.wait_for_records("a third follower", |records| {
         records.iter().any(|record| record["follower_count"] == 3)
     });
-    rig.source_learns("172.18.7.8");
+    rig.insert_source_binding("172.18.7.8");
     watcher.wait_for_records("all three followers to sync", |records| {
         is_fully_mirrored(records, "172.18.7.8", 3)
     });
@@ -160,7 +160,7 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
     watcher.wait_for_stderr("lost OVN_Southbound");
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
     watcher.wait_for_stderr("OVN_Southbound is back");
-    rig.source_learns("172.18.7.9");
+    rig.insert_source_binding("172.18.7.9");
     watcher.wait_for_records("followers to sync after the reconnect", |records| {
         is_fully_mirrored(records, "172.18.7.9", 3)
     });
@@ -186,7 +186,7 @@ fn idle_watch_exits_on_sigint_or_closed_stdout() {
         let mut reader = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
         reader.read_line(&mut line).unwrap();
-        assert!(line.contains("br-ex bindings of rtoe-GR_"), "{line}");
+        assert!(line.contains("br-ex source: rtoe-GR_"), "{line}");
         if interrupted {
             let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
             kill(pid, Signal::SIGINT).unwrap();
@@ -201,8 +201,8 @@ fn idle_watch_exits_on_sigint_or_closed_stdout() {
 fn moved_routers_keep_rows_marked_as_learned_elsewhere() {
     let rig = Rig::with_udns(3).mirroring_to_all();
     let _agent = rig.steering_agent();
-    rig.source_learns(HOST);
-    rig.wait_for_bindings(HOST.parse().unwrap(), &[0, 1, 2, 3]);
+    rig.insert_source_binding(HOST);
+    rig.wait_for_bindings_on_networks(HOST.parse().unwrap(), &[0, 1, 2, 3]);
     let before = rig.lab.mac_bindings(HOST.parse().unwrap()).unwrap();
 
     rig.lab.move_to_uplink(&[2, 3]).unwrap();

@@ -10,7 +10,7 @@ use neighsteer_tests::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
         Release,
     },
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::Value;
 
@@ -22,7 +22,13 @@ const ARP_FLOW_MATCH: &str = "priority=52,arp,in_port=";
 
 /// Starts a node with the stock fan-out flows and no manager to rewrite them.
 fn start_node() -> Rig {
-    Rig::from_lab(Lab::builder().manager(false).udns(UDNS).start().unwrap())
+    Rig::from_lab(
+        Lab::builder()
+            .run_manager(false)
+            .udns(UDNS)
+            .start()
+            .unwrap(),
+    )
 }
 
 /// Runs `audit` and returns its findings, asserting that the exit code is consistent with them.
@@ -48,7 +54,7 @@ fn only_finding(rig: &Rig) -> Value {
 
 fn ofctl(rig: &Rig, command: &str, flow: &str) {
     let bridge = rig.lab.management_remote(BRIDGE);
-    stdout(
+    run_checked(
         rig.lab
             .tool("ovs-ofctl")
             .args([command, "--strict", &bridge, flow]),
@@ -59,7 +65,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 fn install_steering(rig: &Rig) {
     // "Lasting" flows expire once the agent no longer renews them, which would change the bridge
     // in the middle of the test, so disable them.
-    let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
+    let mut agent = rig.agent(&[&STEER[..], &["--no-lasting-flows"]].concat());
     eventually("a clean audit", || {
         let output = rig.run(&["audit"]);
         match output.status.code() {
@@ -102,6 +108,7 @@ fn audit_covers_stock_steered_and_tampered_flows() {
     install_steering(&rig);
     let broadcast_copies = 2;
     assert_frames_reach_only_source(&rig, &secondary.patch_port(), broadcast_copies);
+    // With neither fan-out nor steering flows, `audit` also reports faults of the node itself.
     rig.lab.set_flows(FlowSet::Base).unwrap();
     assert_eq!(
         finding_kinds(&findings(&rig)),
@@ -230,16 +237,19 @@ fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
     }
 }
 
-/// Uses the flows of past OVN-Kubernetes releases, which reach the routers by flooding.
+/// Uses the flows of past OVN-Kubernetes releases, which reach the routers by flooding. `audit`
+/// must report that flooding as a fan-out, and a no-flood port as a fault.
 #[test]
-fn released_flows_report_flood_fan_out_and_stray_no_flood() {
+fn audit_reports_fan_out_and_stray_no_flood_on_past_ovnkube_releases() {
     for release in [Release::V1_1, Release::V1_3] {
         let rig = Rig::from_lab(Lab::builder().release(release).udns(3).start().unwrap());
         let stock_findings = findings(&rig);
         let mut found = finding_kinds(&stock_findings);
         found.dedup();
         assert_eq!(found, ["not-steered", "fan-out"], "{release}");
-        for (table, priority) in [(0, 0), (1, 14)] {
+        let catch_all_flow = (0, 0);
+        let ndp_flood_flow = (1, 14);
+        for (table, priority) in [catch_all_flow, ndp_flood_flow] {
             let is_flood = |finding: &Value| {
                 let flow = &finding["flow"];
                 flow["table"] == table && flow["priority"] == priority && finding["routers"] == 4

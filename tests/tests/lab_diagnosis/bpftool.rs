@@ -7,7 +7,7 @@ use neighsteer::datapath::packet::PacketSocket;
 use neighsteer_tests::{
     frames::{Mac, Ndp, arp_reply},
     lab::binary,
-    tools::stdout,
+    tools::run_checked,
 };
 use nix::sched::{CloneFlags, unshare};
 
@@ -25,7 +25,7 @@ const SETUP_SCRIPT: &str = "
 /// Runs `script` with `neighsteer` defined as the binary under test, which is passed as `$0`.
 fn shell(script: &str) -> String {
     let script = format!("neighsteer() {{ \"$0\" \"$@\"; }}\n{script}");
-    stdout(
+    run_checked(
         Command::new("sh")
             .args(["-ec", &script])
             .arg(binary().unwrap()),

@@ -21,7 +21,7 @@ use neighsteer_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::rig::{PING, Rig, STEER, now_ms};
+use crate::rig::{PING_TIMEOUT, Rig, STEER, now_ms};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const NODE: &str = "worker-7";
@@ -53,7 +53,8 @@ fn run_normalised(mut command: Command) -> CommandResult {
         match value {
             Value::Object(fields) => {
                 fields.remove("age_ms");
-                if fields.get("part").is_some_and(|part| part == "wire") {
+                let is_probe_step = fields.get("part").is_some_and(|part| part == "wire");
+                if is_probe_step {
                     fields.remove("advice");
                 }
                 for field in fields.values_mut() {
@@ -65,7 +66,10 @@ fn run_normalised(mut command: Command) -> CommandResult {
                     normalise(item);
                 }
             }
-            Value::String(text) => *text = text.replace("this is a bundle", "--passive is given"),
+            // These are the two reasons that `why` gives for not sending a probe.
+            Value::String(text) => {
+                *text = text.replace("this is a bundle", "--passive was specified")
+            }
             _ => {}
         }
     }
@@ -93,7 +97,7 @@ impl Laptop {
     }
 
     fn file(&self) -> PathBuf {
-        self.0.path().join("case.tar.gz")
+        self.0.path().join("bundle.tar.gz")
     }
 
     /// Saves the bundle that `neighsteer bundle -` writes to stdout, and returns any warnings.
@@ -131,10 +135,11 @@ impl Laptop {
         let (common_flags, _) = flags.split_once("--address").unwrap_or((flags, ""));
         wait_until(TIMEOUT, "bundle and live output to match", || {
             let warnings = self.record(rig, flags)?;
-            // A stalled daemon leaves the bundle incomplete, so retry.
-            let is_stall =
+            // A stalled daemon leaves the bundle incomplete, so retry. A missing agent is not a
+            // stall, because some tests run without one.
+            let reports_stall =
                 |line: &str| line.contains("bundle lacks") && !line.contains("no agent answers");
-            if warnings.lines().any(is_stall) {
+            if warnings.lines().any(reports_stall) {
                 return Err(warnings);
             }
             let mut live_results = Vec::new();
@@ -170,10 +175,10 @@ impl Laptop {
 fn generate_traffic(rig: &Rig) {
     let address = Ipv4Addr::new(172, 18, 0, 9);
     let target = Ipv4Addr::new(172, 18, 0, 77);
-    let claims =
-        [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, target));
+    let claims = [0xa, 0xb]
+        .map(|last| frames::broadcast_arp_request(Mac([0x52, 0, 0, 0, 0, last]), address, target));
     wait_until(TIMEOUT, "a reply from the gateway", || {
-        let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
+        let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT);
         reply.unwrap().ok_or("no reply")
     })
     .unwrap();
@@ -257,7 +262,7 @@ fn unprivileged_offline_replay_matches_live_output() {
 
 #[test]
 fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
-    let mut rig = Rig::new(Lab::builder().manager(false).udns(2));
+    let mut rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for (network, mac) in [
@@ -313,7 +318,7 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     assert!(error.to_string().contains("OVN_Southbound"), "{error}");
 
     // `bundle` must not overwrite an existing file.
-    let file = rig.lab.directory().join("case.tar.gz");
+    let file = rig.lab.directory().join("bundle.tar.gz");
     let bundle_to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
     let (code, _) = run_normalised(json_command(&rig, &bundle_to_file));
@@ -330,7 +335,7 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
 
 #[test]
 fn dpu_bundle_includes_representor() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let laptop = Laptop::new();
     rig.lab.become_dpu("pf0hpf").unwrap();
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
@@ -451,6 +456,7 @@ fn all_json_output_includes_node_name() {
         .unwrap();
     };
 
+    let no_name_in_env = None;
     // These commands must get the node's name from the agent.
     for line in [
         "status",
@@ -472,12 +478,12 @@ fn all_json_output_includes_node_name() {
         "pause",
         "resume",
     ] {
-        check(line, "node", None);
+        check(line, "node", no_name_in_env);
     }
 
     // These two commands use `node_name`, because `node` already means something else in their
     // released output.
-    check("neighbors", "node_name", None);
+    check("neighbors", "node_name", no_name_in_env);
     let watch = lab
         .start_agent(json_command(&rig, "bindings --watch"))
         .unwrap();

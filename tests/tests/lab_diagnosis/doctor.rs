@@ -5,7 +5,7 @@ use neighsteer_tests::lab::{Daemon, Network};
 
 use crate::rig::{Rig, STEER, now_ms};
 
-/// Runs `doctor` and returns `[verdict, finding]` for the ovn-northd check.
+/// Runs `doctor` and returns `[verdict, message]` for the ovn-northd check.
 fn northd_check(rig: &Rig) -> [String; 2] {
     let checks = rig.json(&["doctor"]);
     let check = checks
@@ -20,28 +20,28 @@ fn northd_check(rig: &Rig) -> [String; 2] {
 #[test]
 fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     let mut rig = Rig::with_udns(1);
-    let [verdict, found] = northd_check(&rig);
-    assert_eq!(verdict, "ok", "{found}");
-    assert!(found.contains("active"), "{found}");
+    let [verdict, message] = northd_check(&rig);
+    assert_eq!(verdict, "ok", "{message}");
+    assert!(message.contains("active"), "{message}");
 
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
-    let [verdict, found] = northd_check(&rig);
-    assert_eq!(verdict, "error", "{found}");
+    let [verdict, message] = northd_check(&rig);
+    assert_eq!(verdict, "error", "{message}");
 
     // Without a PID file, northd appears to run in another container.
     let pid_file = rig.lab.directory().join("ovn-northd.pid");
     std::fs::remove_file(pid_file).unwrap();
-    let [verdict, found] = northd_check(&rig);
-    assert_eq!(verdict, "warning", "{found}");
-    assert!(found.contains("is not known"), "{found}");
+    let [verdict, message] = northd_check(&rig);
+    assert_eq!(verdict, "warning", "{message}");
+    assert!(message.contains("is not known"), "{message}");
 
     // ovnkube writes this heartbeat, and a running northd copies it to the Southbound database.
     let now = now_ms() / 1000;
     let heartbeat = format!("options:e2e_timestamp={now}");
     rig.nbctl(&["set", "NB_Global", ".", &heartbeat]);
-    let [verdict, found] = northd_check(&rig);
-    assert_eq!(verdict, "error", "{found}");
-    assert!(found.contains("e2e_timestamp"), "{found}");
+    let [verdict, message] = northd_check(&rig);
+    assert_eq!(verdict, "error", "{message}");
+    assert!(message.contains("e2e_timestamp"), "{message}");
 
     // Once northd has copied the heartbeat, the check passes even without a PID file.
     rig.lab.start_daemon(Daemon::Northd).unwrap();
@@ -49,9 +49,9 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     let hidden = rig.lab.directory().join("hidden.pid");
     let pid_file = rig.lab.directory().join("ovn-northd.pid");
     std::fs::rename(&pid_file, &hidden).unwrap();
-    let [verdict, found] = northd_check(&rig);
-    assert_eq!(verdict, "ok", "{found}");
-    assert!(found.contains("ovnkube"), "{found}");
+    let [verdict, message] = northd_check(&rig);
+    assert_eq!(verdict, "ok", "{message}");
+    assert!(message.contains("ovnkube"), "{message}");
 }
 
 /// The result of one check in the output of `doctor`.
@@ -59,7 +59,7 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
 struct Check {
     verdict: String,
     /// What the check found, followed by its advice.
-    found: String,
+    message: String,
 }
 
 /// Runs `doctor` and returns the named check, or `None` if it did not run.
@@ -76,12 +76,12 @@ fn doctor_check_with_flags(rig: &Rig, flags: &[&str], name: &str) -> Option<Chec
         .find(|check| check["check"] == name)?;
     let field = |key: &str| check[key].as_str().unwrap_or_default();
     let verdict = field("verdict");
-    let found = field("found");
+    let message = field("found");
     let advice = field("advice");
-    println!("{verdict} {name}: {found}; {advice}");
+    println!("{verdict} {name}: {message}; {advice}");
     Some(Check {
         verdict: verdict.to_owned(),
-        found: format!("{found}; {advice}"),
+        message: format!("{message}; {advice}"),
     })
 }
 
@@ -93,11 +93,11 @@ fn untested_ovn_version_warns_and_uses_default_mode() {
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
     rig.nbctl(&["set", "NB_Global", ".", version]);
-    let Check { verdict, found } = doctor_check(&rig, "OVN").unwrap();
+    let Check { verdict, message } = doctor_check(&rig, "OVN").unwrap();
     assert_eq!(verdict, "warning");
-    assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
-    let Check { found, .. } = doctor_check_with_flags(&rig, &STEER, "mirror on br-ex").unwrap();
-    assert!(found.starts_with("mode auto"), "{found}");
+    assert!(message.contains("OVN 27.03.0 is untested"), "{message}");
+    let Check { message, .. } = doctor_check_with_flags(&rig, &STEER, "mirror on br-ex").unwrap();
+    assert!(message.starts_with("mode auto"), "{message}");
 }
 
 #[test]
@@ -131,17 +131,17 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
             }
         }
 
-        let Check { found, .. } = doctor_check(&rig, name).unwrap();
+        let Check { message, .. } = doctor_check(&rig, name).unwrap();
         let limit =
             std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
         // This sysctl only exists in the initial network namespace.
         let expected = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
-        assert!(found.contains(&expected), "{found}");
+        assert!(message.contains(&expected), "{message}");
         assert!(
-            found.contains(
+            message.contains(
                 "the interface with the most entries is busy0, which has 35 (5 unresolved)"
             ),
-            "{found}"
+            "{message}"
         );
     }
 }
@@ -149,16 +149,16 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
 #[test]
 fn bridge_table_checks_report_usage_and_warn_without_ageing() {
     let rig = Rig::with_udns(1);
-    rig.source_learns("172.18.7.7");
-    let Check { verdict, found } = doctor_check(&rig, "FDB of br-ex").unwrap();
-    assert_eq!(verdict, "ok", "{found}");
-    assert!(found.contains(" of 8192 entries"), "{found}");
+    rig.insert_source_binding("172.18.7.7");
+    let Check { verdict, message } = doctor_check(&rig, "FDB of br-ex").unwrap();
+    assert_eq!(verdict, "ok", "{message}");
+    assert!(message.contains(" of 8192 entries"), "{message}");
 
-    let Check { verdict, found } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
-    assert_eq!(verdict, "ok", "{found}");
+    let Check { verdict, message } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
+    assert_eq!(verdict, "ok", "{message}");
     assert!(
-        found.contains("the router with the most rows is GR_"),
-        "{found}"
+        message.contains("the router with the most rows is GR_"),
+        "{message}"
     );
 
     let router = Network(1).gateway_router();
@@ -169,9 +169,9 @@ fn bridge_table_checks_report_usage_and_warn_without_ageing() {
         "options",
         "mac_binding_age_threshold",
     ]);
-    let Check { verdict, found } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
+    let Check { verdict, message } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "warning");
     let expected =
         format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");
-    assert!(found.contains(&expected), "{found}");
+    assert!(message.contains(&expected), "{message}");
 }

@@ -11,7 +11,7 @@ use neighsteer_tests::{
     lab::{Daemon, Lab, Network},
     plugin::{PluginOutput, binary},
     southbound::now,
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::{Value, json};
 
@@ -35,9 +35,10 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
         .unwrap()
         .snapshot;
     let mut tool = lab.tool("ovsdb-tool");
-    let results = stdout(tool.arg("query").arg(file).arg(json!(query).to_string()));
+    let results = run_checked(tool.arg("query").arg(file).arg(json!(query).to_string()));
     let results: Vec<Value> = serde_json::from_str(&results).unwrap();
-    let layouts = layouts(schema_text.as_bytes(), "", &request).unwrap();
+    let database_name = schema["name"].as_str().unwrap();
+    let layouts = layouts(schema_text.as_bytes(), database_name, &request).unwrap();
     assert_eq!(results.len(), layouts.len());
 
     for (layout, result) in layouts.iter().zip(&results) {
@@ -95,8 +96,9 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     }
     lab.remove_udn(2).unwrap();
 
-    // The expected text is part of a row in the plugin's table. It starts with the bridge, its
-    // number of networks and the recommended step.
+    // The plugin's table shows the bridge, its number of networks, the recommended step, how many
+    // addresses can change their MAC at once within OVN's rate limit, and the resubmits,
+    // where `~` marks an estimate.
     check_database_copies(&lab).expect(
         EXIT_FAULT,
         &["br-ex 3 heal 8 ~", "disagree on the neighbour 172.18.9.9"],
@@ -113,6 +115,6 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     // A crowded localnet exceeds the resubmit limit, which steering cannot fix.
     let port_count = 300;
     let vlan = Some(200);
-    lab.crowd_localnet(port_count, vlan).unwrap();
+    lab.add_localnet_with_ports(port_count, vlan).unwrap();
     check_database_copies(&lab).expect(EXIT_FAULT, &["br-ex 2 no-cure 12 >4096"]);
 }

@@ -10,7 +10,7 @@ use std::{
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    apiserver::{Cluster, Right},
+    apiserver::{Cluster, Permission},
     exit_code::{EXIT_FAULT, EXIT_OK},
     frames::arp_announcement,
     lab::{FlowSet, Lab, wait_until},
@@ -42,7 +42,7 @@ fn plugin_for(rig: &Arc<Rig>, subresource: &str) -> Plugin {
         command.output().unwrap().into()
     });
     // Handle port-forward requests by relaying them to the agent.
-    cluster.ports = Arc::new(move |_, port, request| {
+    cluster.port_forward_handler = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
         port_forward_rig
             .lab
@@ -56,13 +56,13 @@ fn plugin_for(rig: &Arc<Rig>, subresource: &str) -> Plugin {
             .unwrap()
             .ok()
     });
-    let rights = [
+    let permissions = [
         ("list", "pods"),
         ("get", "pods"),
         ("get", subresource),
         ("create", subresource),
     ];
-    cluster.rights = Some(Vec::from(rights.map(|(verb, resource)| Right {
+    cluster.permissions = Some(Vec::from(permissions.map(|(verb, resource)| Permission {
         namespace: None,
         verb: verb.to_owned(),
         resource: resource.to_owned(),
@@ -95,10 +95,10 @@ fn plugin_commands_work_with_real_agent() {
         wait_until(TIMEOUT, arguments, || {
             setup();
             let outcome = plugin.run(arguments);
-            // `check` decides whether to retry, and `expect` returns the output.
-            outcome
-                .check(code, expected)
-                .map(|()| outcome.expect(code, expected))
+            outcome.check(code, expected).map(|()| {
+                println!("{}{}", outcome.stdout, outcome.stderr);
+                outcome
+            })
         })
         .unwrap()
     };
@@ -141,11 +141,12 @@ fn plugin_commands_work_with_real_agent() {
         .unwrap();
     };
 
+    // The columns are STATE, INCIDENTS and PROBLEMS.
     expect_as_viewer("status", EXIT_OK, &["observing 0 0"]);
     expect_as_viewer("neighbors 172.18.0.1", EXIT_OK, &["same MAC: 2 of 2 nodes"]);
     let expected_texts = [
         "ok route",
-        "--passive is given",
+        "--passive was specified",
         "permission to create pods/exec",
         "node-2: ",
     ];

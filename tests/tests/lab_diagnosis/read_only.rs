@@ -20,7 +20,7 @@ use neighsteer_tests::{
         BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
         GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
     },
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ fn start_rig(version: OvnVersion) -> Rig {
     let builder = Lab::builder()
         .version(version)
         .age_threshold(86_400)
-        .manager(false);
+        .run_manager(false);
     let rig = Rig::new(builder.udns(UDNS));
     // The external host repeats MLDv2 reports for seconds (RFC 3810, section 6.1). Disable its
     // IPv6, or the bridge would learn from them while a command runs.
@@ -60,7 +60,7 @@ fn dump_rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     let mut command = lab.tool("ovsdb-client");
     command.args(["--format=json", "dump", remote, database]);
     let mut rows = Vec::new();
-    for table in stdout(&mut command).lines() {
+    for table in run_checked(&mut command).lines() {
         let table: Value = serde_json::from_str(table).unwrap();
         let columns = table["headings"].as_array().unwrap();
         for row in table["data"].as_array().unwrap() {
@@ -107,7 +107,7 @@ fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
         add(bridge, without_age(appctl(&["fdb/show", bridge])));
         let mut ports = lab.tool("ovs-ofctl");
         ports.args(["dump-ports-desc", &lab.management_remote(bridge)]);
-        add(bridge, to_lines(stdout(&mut ports)));
+        add(bridge, to_lines(run_checked(&mut ports)));
     }
 
     add("multicast", without_age(appctl(&["mdb/show", BRIDGE])));
@@ -121,7 +121,7 @@ fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
     ] {
         let mut command = lab.node_netns().command(arguments[0]);
         command.args(&arguments[1..]);
-        add(arguments[0], to_lines(stdout(&mut command)));
+        add(arguments[0], to_lines(run_checked(&mut command)));
     }
 
     add("pins", list_pins(rig.bpffs()));
@@ -209,7 +209,7 @@ fn run_all_traces(rig: &Rig) {
 fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
     let frame = arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-    rig.wait_for_bindings(IpAddr::V4(ip), networks);
+    rig.wait_for_bindings_on_networks(IpAddr::V4(ip), networks);
 }
 
 /// Returns the state that changed while `action` ran. `learners` are the networks that learn from a

@@ -7,20 +7,20 @@ use neighsteer::{
 };
 use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network};
 
-use crate::rig::{PING, Rig, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, eventually};
 
 /// Reruns a command until it succeeds, and returns its output. Only the state directory is
 /// configured, so all other settings must come from the agent.
-fn successful_output(rig: &Rig, line: &str) -> String {
+fn successful_output(rig: &Rig, command_line: &str) -> String {
     let mut command = rig
         .lab
-        .neighsteer(&line.split(' ').collect::<Vec<_>>())
+        .neighsteer(&command_line.split(' ').collect::<Vec<_>>())
         .unwrap();
     command.env("NEIGHSTEER_STATE_DIR", rig.lab.state_directory());
-    eventually(line, || {
+    eventually(command_line, || {
         let output = command.output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        println!("$ {line}\n{text}");
+        println!("$ {command_line}\n{text}");
         if output.status.success() {
             Ok(text)
         } else {
@@ -33,33 +33,41 @@ fn successful_output(rig: &Rig, line: &str) -> String {
 fn commands_inherit_agent_settings_unless_overridden() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let _agent = rig.steering_agent_with(&["--steer", "--no-lasting-flows"]);
-    rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
-    for (line, expected, unexpected) in [
+    rig.lab
+        .ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT)
+        .unwrap();
+    for (command_line, expected, unexpected) in [
         ("doctor", "steering: on", "the agent observes"),
+        ("doctor", "steering: on", "steering is off or paused"),
+        // The mismatch is described in terms of steering, not of feature gates.
         (
             "doctor --steer=false",
-            "it steers, and this check is for an agent that observes",
+            "the running agent has steering on, but the checked settings turn it off",
             "the gate ",
         ),
         ("audit", "no findings", "fan-out"),
+        // Any flow that differed would be printed with its priority.
         ("flows --diff", "no difference", "priority"),
         (
             "trace --arp-reply --from 172.18.0.9/02:00:00:00:00:09",
             "steer-arp",
             "drop",
         ),
+        // Outgoing frames are labelled by direction, not by the decision "undecided".
         ("stats", "egress", "undecided"),
+        // A passive check sends no probe, so it must not describe actual replies.
         (
             "why tenant-1 172.18.0.1 --passive",
             "a reply would reach",
             "its replies",
         ),
+        // The report says what happens to flooding, not just that flags are "restored".
         ("cleanup --dry-run", "flooding turned on again", "restored"),
     ] {
-        let text = successful_output(&rig, line);
+        let text = successful_output(&rig, command_line);
         assert!(
             text.contains(expected) && !text.contains(unexpected),
-            "{line}: {text}"
+            "{command_line}: {text}"
         );
     }
 }
@@ -86,7 +94,7 @@ fn status_and_cleanup_report_correct_flow_counts() {
     );
     assert!(status.contains(&expected), "{status}");
 
-    let mut fallback_flows = rig.lab.merged_flows(BRIDGE).unwrap();
+    let mut fallback_flows = rig.lab.normalised_flows(BRIDGE).unwrap();
     let cookies =
         [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE].map(|cookie| format!("cookie={cookie}"));
     fallback_flows.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
@@ -105,7 +113,8 @@ fn database_disconnect_reports_active_socket() {
     let mut rig = Rig::with_udns(1);
     let active_remote = rig.lab.southbound_remote();
     // List eight sockets that never exist before the real one. Errors must name the real one.
-    let missing_remotes = (0..8).map(|number| format!("{active_remote}.never{number},"));
+    let missing_suffix = "never";
+    let missing_remotes = (0..8).map(|number| format!("{active_remote}.{missing_suffix}{number},"));
     let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
     let remotes = missing_remotes.collect::<String>() + &active_remote;
     let flags = rig.lab.agent_flags();
@@ -138,9 +147,9 @@ fn database_disconnect_reports_active_socket() {
     });
     agent.kill().unwrap();
     agent.wait().unwrap();
-    assert!(!error.contains("never"), "{error}");
+    assert!(!error.contains(missing_suffix), "{error}");
     assert!(
-        line.contains(&active_remote) && !line.contains("never"),
+        line.contains(&active_remote) && !line.contains(missing_suffix),
         "{line}"
     );
 }

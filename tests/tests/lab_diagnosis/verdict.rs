@@ -4,6 +4,9 @@
 //! Two limits decide the verdict: Open vSwitch's 4096 resubmits per frame, and the OVN meter that
 //! limits how many ARP and NDP packets a second reach ovn-controller. Fan-out copies each frame to
 //! every router, and every copy counts against both. A *row* is a router's MAC binding.
+//!
+//! OVN-Kubernetes v1.3 reaches the routers by flooding. Its master branch has an explicit output
+//! action for each router.
 
 use std::{
     net::Ipv4Addr,
@@ -14,7 +17,7 @@ use neighsteer_tests::{
     browser::Browser,
     control_plane,
     exit_code::EXIT_FAULT,
-    frames::{Mac, arp_announcement, neighbor_solicitation, who_has},
+    frames::{Mac, arp_announcement, broadcast_arp_request, neighbor_solicitation},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
         NODE_IPV4, NODE_IPV6, Release, wait_until,
@@ -31,7 +34,10 @@ const RESUBMIT_WARNING: &str = "over 4096 resubmit actions";
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 
 fn start_node_with_udns(release: Release, udns: u16) -> Rig {
-    let builder = Lab::builder().release(release).manager(false).udns(udns);
+    let builder = Lab::builder()
+        .release(release)
+        .run_manager(false)
+        .udns(udns);
     Rig::from_lab(builder.start().unwrap())
 }
 
@@ -49,7 +55,7 @@ fn verdict(rig: &Rig) -> Value {
 struct Headroom {
     /// Whether the node is `below`, `near` or `over` the limit.
     level: String,
-    /// How many more networks fit.
+    /// How many more networks fit within the resubmit limit.
     networks: u16,
 }
 
@@ -84,6 +90,7 @@ fn assert_predicted_headroom(release: Release) {
 
     add_udn(&mut rig, 1);
     let headroom = predicted_headroom(&rig);
+    // The summary shows the tighter limit: the meter allows 25 routers, and two exist already.
     let expected_text =
         "verdict: br-ex does not need steering: it has room for about 23 more networks";
     wait_for_audit_prefix(&rig, expected_text);
@@ -156,7 +163,7 @@ fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'st
     // Wait until the meter's token bucket is full, and note its packet count.
     let before = eventually("the meter's token bucket to fill", || {
         let before = metered_packets(lab);
-        control_plane::wait_for_refill();
+        control_plane::wait_for_meter_refill();
         if metered_packets(lab) == before {
             Ok(before)
         } else {
@@ -167,21 +174,21 @@ fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'st
     lab.send_from_outside(&frames, Duration::ZERO).unwrap();
     lab.sync_datapath().unwrap();
     let elapsed_ms = u64::try_from(start_time.elapsed().as_millis()).unwrap();
-    let refill = (rate * elapsed_ms).div_ceil(1_000);
+    let tokens_gained = (rate * elapsed_ms).div_ceil(1_000);
     let copies = (lab.networks().count() * frames.len()) as u64;
     // The meter passes `rate` copies at once. If sending took so long that the refill could cover
     // the rest, the announcements were not simultaneous.
-    let depends_on_refill = (rate..=rate + refill).contains(&copies);
+    let refill_could_hide_loss = (rate..=rate + tokens_gained).contains(&copies);
 
     // In OVN-Kubernetes releases after v1.3, the default network's router gets each frame twice.
     let max_copies = copies + u64::from(address_count);
     if metered_packets(lab) > before + max_copies {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
-    } else if address_count > 1 && depends_on_refill {
+    } else if address_count > 1 && refill_could_hide_loss {
         Err("the machine stalled between announcements")
     } else {
-        Ok(refill)
+        Ok(tokens_gained)
     }
 }
 
@@ -194,11 +201,11 @@ enum Updated {
 
 /// Moves `address_count` IPs to a new MAC, and compares the updated rows with the verdict.
 /// `need` is the verdict's JSON object that says whether steering is needed, and why.
-fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
+fn move_and_check_rows(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
     let max_simultaneous_moves = need["addresses_at_once"].as_u64().unwrap();
-    let refill = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
+    let tokens_gained = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
         announce_new_mac(lab, address_count, rate)
     })
     .unwrap();
@@ -206,7 +213,7 @@ fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     let updated = eventually("the rows to settle", || {
         // ovn-controller applies a random delay to rows learned from broadcasts and does not expose
         // its queue, so poll until the count settles.
-        control_plane::wait_for_refill();
+        control_plane::wait_for_meter_refill();
         lab.sync().unwrap();
         let rows = lab.all_mac_bindings().unwrap();
         let count = rows
@@ -224,7 +231,7 @@ fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     println!("{summary}");
     // Each token lets one row be updated.
     let min_updated = rate.min(row_count);
-    let max_updated = rate + refill;
+    let max_updated = rate + tokens_gained;
     assert!((min_updated..=max_updated).contains(&updated), "{summary}");
     if u64::from(address_count) <= max_simultaneous_moves {
         assert_eq!(updated, row_count, "{summary}");
@@ -237,19 +244,20 @@ fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
 
 #[test]
 fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
-    // With 18 routers, the meter (25 packets a second) passes one announcement in full, not two.
+    // The meter allows 25 packets a second. With 18 routers, one announcement makes 18 copies and
+    // fits, but two make 36.
     let rig = start_node_with_udns(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
-    assert_eq!(move_addresses(&rig.lab, 1, &need), Updated::All);
-    assert_eq!(move_addresses(&rig.lab, 2, &need), Updated::Partly);
+    assert_eq!(move_and_check_rows(&rig.lab, 1, &need), Updated::All);
+    assert_eq!(move_and_check_rows(&rig.lab, 2, &need), Updated::Partly);
 
     // Once an observing agent has seen announcements being lost, it recommends steering.
     let agent = rig.agent(&[]);
     let wait_for_steering_need =
         |answer| rig.wait_until_status(answer, |status| status["need"][BRIDGE]["answer"] == answer);
     wait_for_steering_need("no");
-    assert_eq!(move_addresses(&rig.lab, 16, &need), Updated::Partly);
+    assert_eq!(move_and_check_rows(&rig.lab, 16, &need), Updated::Partly);
     wait_for_steering_need("yes");
 
     for name in ["audit", "doctor"] {
@@ -275,8 +283,8 @@ fn send(lab: &Lab, frames: &[Vec<u8>]) {
 
 /// Sends ARP and NDP requests from the gateway to the node, and returns whether ovs-vswitchd has
 /// logged that it hit the resubmit limit.
-fn logs_limit_after_requests(lab: &Lab) -> bool {
-    let broadcast = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+fn requests_trigger_resubmit_warning(lab: &Lab) -> bool {
+    let broadcast = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     // The same request, with the node's MAC as its destination.
     let unicast = [&BRIDGE_MAC.0, &broadcast[6..]].concat();
     let solicitation = neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, NODE_IPV6);
@@ -301,8 +309,8 @@ fn assert_verdict_matches_measurement(release: Release, default_sizes: &str) {
         } else {
             Updated::All
         };
-        assert_eq!(move_addresses(&rig.lab, 1, need), predicted, "{text}");
-        let is_logged = logs_limit_after_requests(&rig.lab);
+        assert_eq!(move_and_check_rows(&rig.lab, 1, need), predicted, "{text}");
+        let is_logged = requests_trigger_resubmit_warning(&rig.lab);
         assert_eq!(text.contains(RESUBMIT_WARNING), is_logged, "{text}");
     }
 }
@@ -325,7 +333,7 @@ fn all_commands_agree_on_verdict_for_configured_meter_rate() {
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
     assert_eq!(
-        move_addresses(&rig.lab, 1, &verdict["need"]),
+        move_and_check_rows(&rig.lab, 1, &verdict["need"]),
         Updated::Partly
     );
     let expected_text = verdict["description"].as_str().unwrap();

@@ -81,7 +81,7 @@ fn node_without_udns_heals_behind_ovs_bond() {
         .bond_uplink(BondOn::PhysicalBridge(vlan), FlowSet::Legacy)
         .unwrap();
     let _agent = healing_agent(&rig, &["--heal"]);
-    healing::move_gateway(&rig, Network::DEFAULT);
+    healing::assert_gateway_move_heals(&rig, Network::DEFAULT);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn agent_still_heals_when_ovnkube_steers() {
     rig.wait_for_bridge("the agent to leave steering to ovnkube", |bridge| {
         bridge["standing_down"] == true
     });
-    healing::move_gateway(&rig, Network::DEFAULT);
+    healing::assert_gateway_move_heals(&rig, Network::DEFAULT);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }
 
@@ -109,7 +109,7 @@ fn routers_heal_after_meter_drops_announcement() {
         rig.lab
             .send_from_outside(&[gateway_reply()], Duration::ZERO)
             .unwrap();
-        control_plane::wait_for_refill();
+        control_plane::wait_for_meter_refill();
         match rows().len() {
             // 40 UDNs plus the default network.
             41 => Ok(()),

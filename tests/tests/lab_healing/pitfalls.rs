@@ -28,7 +28,11 @@ const PROXY_MAC: Mac = OTHER_MAC;
 /// The rate at which [`while_sending_udp`] sends to each address.
 const PACKETS_PER_SECOND: usize = 5;
 
-/// Returns how many probes, requests and announcements the agent has sent.
+fn has_destination(frame: &[u8], mac: Mac) -> bool {
+    frame.starts_with(&mac.0)
+}
+
+/// Returns how many unicast probes, broadcast requests and announcements the agent has sent.
 fn frames_sent(rig: &Rig) -> [u64; 3] {
     let status = status(rig);
     ["probes", "requests", "announcements"].map(|kind| status[kind].as_u64().unwrap())
@@ -38,11 +42,13 @@ fn frames_sent(rig: &Rig) -> [u64; 3] {
 fn only_one_way_traffic_is_probed_once_per_address() {
     let (rig, agent) = start_node(Lab::builder(), "--steer");
     let pod = rig.lab.pod_netns(Network(1));
-    let _two_way = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
+    let two_way_host_number = 20;
+    let one_way_host_number = 21;
+    let _two_way = MovingHost::start(&rig.lab, two_way_host_number, &pod, &Kind::TWO_WAY).unwrap();
     let [routed_stream, _ipv6] = routed_streams(&rig, Network(1));
     assert_eq!(frames_sent(&rig), [0, 0, 0]);
 
-    let _one_way = MovingHost::start(&rig.lab, 21, &pod, &[Kind::OneWay]).unwrap();
+    let _one_way = MovingHost::start(&rig.lab, one_way_host_number, &pod, &[Kind::OneWay]).unwrap();
     // Stall the agent, then let it run. Both periods are timed by counting the stream's exchanges.
     agent.signal(Signal::SIGSTOP).unwrap();
     routed_stream.wait_for_exchanges(6).unwrap();
@@ -94,7 +100,7 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
                 // the agent corrects it.
                 let lost = packets
                     .iter()
-                    .filter(|packet| !packet.starts_with(&OWNER_MAC.0))
+                    .filter(|packet| !has_destination(packet, OWNER_MAC))
                     .count();
                 assert!(lost <= 2, "{lost} packets for {ip} went to the wrong MAC");
                 let rows = rig.lab.mac_bindings(ip).unwrap();
@@ -106,6 +112,7 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
         });
     });
     let status = status(&rig);
+    // Only the two owners that ignore unicast needed a broadcast request.
     assert_eq!(status["requests"], 2, "{status}");
     assert_eq!(status["neighbor_repairs"], 0, "{status}");
 }
@@ -142,7 +149,7 @@ fn moved_host_wins_over_later_proxy_reply() {
             for ip in addresses {
                 let sent_to = |mac: Mac| {
                     frames
-                        .matching(|frame| is_udp_for(frame, ip) && frame.starts_with(&mac.0))
+                        .matching(|frame| is_udp_for(frame, ip) && has_destination(frame, mac))
                         .len()
                 };
                 eventually("four seconds of packets to the new MAC", || {
@@ -185,8 +192,7 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     .unwrap();
     rig.ping(Network(1), address);
 
-    // Give the new owner a static entry for the node. Otherwise it would send an ARP request that
-    // corrects the rows.
+    // The old owner gives up the address, and must not forward packets to the new owner.
     old_owner
         .namespace()
         .sysctl("net/ipv4/ip_forward", "0")
@@ -195,6 +201,8 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
         .namespace()
         .ip(&format!("addr del {address}/16 dev eth0\n"))
         .unwrap();
+    // Give the new owner a static entry for the node. Otherwise it would send an ARP request that
+    // corrects the rows.
     let ip_commands = format!(
         "addr add {address}/16 dev eth0\n\
          neigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\n\
@@ -233,7 +241,7 @@ fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
     while_sending_udp(&rig, Network::DEFAULT, &dead_hosts, || {
         let start = Instant::now();
         // Another tenant's host must still heal while the dead hosts are being probed.
-        healing::move_host(&rig, Network(1));
+        healing::assert_host_move_heals(&rig, Network(1));
         let request_count = requests() as u64;
         let max_per_second = 10;
         let max_requests = max_per_second * (start.elapsed().as_secs() + 1);

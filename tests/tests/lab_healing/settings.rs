@@ -13,7 +13,7 @@ use neighsteer_tests::{
         node_manifest,
     },
     rig::{Rig, TIMEOUT, eventually},
-    tools::stdout,
+    tools::run_checked,
 };
 
 #[test]
@@ -40,17 +40,22 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     let streams = routed_streams(&rig, Network(1));
 
     // While the agent is paused, it sends no probes and traffic does not recover.
-    stdout(&mut rig.query(&["pause"]));
+    run_checked(&mut rig.query(&["pause"]));
     let fault_time = set_gateway_mac(&rig, OTHER_MAC);
-    assert_eq!(streams[0].outage(fault_time, Duration::from_secs(3)), None);
+    assert_eq!(
+        streams[0].time_to_recover(fault_time, Duration::from_secs(3)),
+        None
+    );
     assert_eq!(status(&rig)["probes"], 0);
-    stdout(&mut rig.query(&["resume"]));
+    run_checked(&mut rig.query(&["resume"]));
     assert_recovered(&rig, &streams, Instant::now());
 
     let repair =
         format!("{GATEWAY_IPV4} answers at {OTHER_MAC}, and no longer at {GATEWAY_MAC}; healed ");
     agent.wait_for_log(&repair, TIMEOUT).unwrap();
-    assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {repair}")));
+    assert!(
+        run_checked(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {repair}"))
+    );
     let event = eventually("a Node event", || {
         server
             .events()
@@ -60,9 +65,11 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     });
     assert_eq!(event["reason"], "StaleMacHealed");
     assert_eq!(event["type"], "Normal");
-    eventually("both repairs to be counted", || match status(&rig) {
-        status if status["neighbor_repairs"] == 2 => Ok(()),
-        status => Err(status),
+    eventually("the IPv4 and IPv6 repairs to be counted", || {
+        match status(&rig) {
+            status if status["neighbor_repairs"] == 2 => Ok(()),
+            status => Err(status),
+        }
     });
 }
 
@@ -92,7 +99,7 @@ fn status_and_doctor_explain_why_healing_is_unavailable() {
         ] {
             let text = String::from_utf8_lossy(&output.stdout);
             assert!(
-                text.contains("no evidence") && text.contains(reason),
+                text.contains("cannot be detected") && text.contains(reason),
                 "{text}"
             );
         }

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
-    frames::{Mac, who_has},
+    frames::{Mac, broadcast_arp_request},
     healing::{OTHER_MAC, assert_recovered},
     lab::{Lab, NODE_IPV4, Network, PeerNode},
     rig::{Rig, eventually, now_ms},
@@ -63,7 +63,7 @@ fn traffic_moves_to_second_mac_once_first_stops_answering() {
     let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let mut host = add_known_host(&rig, 1);
     // A second MAC claims the host's address while the first still answers.
-    let request = who_has(OTHER_MAC, host.ipv4(), NODE_IPV4);
+    let request = broadcast_arp_request(OTHER_MAC, host.ipv4(), NODE_IPV4);
     rig.lab
         .send_from_outside(&[request], Duration::ZERO)
         .unwrap();

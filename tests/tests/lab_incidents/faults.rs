@@ -9,7 +9,7 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, arp_reply, who_has},
+    frames::{Mac, arp_announcement, arp_reply, broadcast_arp_request},
     lab::{
         AgentProcess, BRIDGE_MAC, Builder, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
         Network, wait_until,
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::{
     HOST_IP, HTTP, MAC_A, MAC_B, UNUSED_IP, get_from_agent,
     ordinary::run_on_host,
-    rig::{PING, Rig, STEER, TIMEOUT, eventually},
+    rig::{PING_TIMEOUT, Rig, STEER, TIMEOUT, eventually},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     // Wait for two counter readings: rates need two samples, and the agent reads the meters in
     // between.
     for marker_id in [1, 2] {
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
     }
     (rig, agent)
 }
@@ -49,7 +49,7 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
 /// Sends a marker frame and waits for the agent to report it, which shows that all earlier frames
 /// have been processed. The agent reads its eBPF counters every 2 s, so tests also call this
 /// to let a reading pass. Each call needs a unique `number`, which identifies the marker.
-pub(crate) fn sync_with_marker(rig: &Rig, number: u8) {
+pub(crate) fn wait_for_counter_reading(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
     eventually("the agent to report the marker frame", || {
         send(
@@ -166,7 +166,7 @@ pub(crate) fn provoke_incidents<const N: usize>(
 }
 
 /// Stands in for the repeated action when the fault is already in place.
-pub(crate) fn do_nothing() {}
+pub(crate) fn no_traffic() {}
 
 /// Returns the addresses that are the subject of an open or closed incident.
 pub(crate) fn incident_addresses(rig: &Rig) -> BTreeSet<IpAddr> {
@@ -242,7 +242,7 @@ fn check_unanswered_requests(mode: Mode) {
     let expected = match mode {
         Mode::Observing => (
             "scan this node".to_owned(),
-            "an agent that steers names the network",
+            "with steering on, the agent names the network",
         ),
         Mode::Steering => (
             format!("scan {}", Network(1).external_port()),
@@ -288,11 +288,11 @@ fn wait_for_mac_on_three_routers(
 ) {
     assert!(
         rig.lab
-            .ping(Network(1), address.into(), PING)
+            .ping(Network(1), address.into(), PING_TIMEOUT)
             .unwrap()
             .is_some()
     );
-    rig.wait_for_bindings(address.into(), networks_with_row);
+    rig.wait_for_bindings_on_networks(address.into(), networks_with_row);
     eventually("all three routers to have the MAC", || {
         let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let neighbour = &neighbours[0];
@@ -374,7 +374,7 @@ fn conflicting_requests_and_announcements_raise_dispute() {
     // For three seconds one host sends requests, and the other announcements.
     let conflicting_frames = || {
         [
-            who_has(MAC_A, HOST_IP, GATEWAY_IPV4),
+            broadcast_arp_request(MAC_A, HOST_IP, GATEWAY_IPV4),
             arp_announcement(MAC_B, HOST_IP),
         ]
     };
@@ -452,7 +452,7 @@ fn self_induced_reply_flood_is_attributed_to_node() {
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &["priority=200,arp,actions=drop"])
         .unwrap();
-    let probes = vec![who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4); 8_000];
+    let probes = vec![broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4); 8_000];
     let expected = [(
         "flood this node".to_owned(),
         "this node's own requests cause",

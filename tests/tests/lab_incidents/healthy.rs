@@ -8,7 +8,7 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{Mac, arp_reply, who_has},
+    frames::{Mac, arp_reply, broadcast_arp_request},
     lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, OvnVersion},
 };
 use nix::sys::signal::Signal;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::{
     MAC_A, MAC_B,
-    faults::{Mode, add_host_address, send, send_from_pod, start_node, sync_with_marker},
+    faults::{Mode, add_host_address, send, send_from_pod, start_node, wait_for_counter_reading},
 };
 
 /// Long enough for any fault to raise an incident. The node checks, for example, wait 15.5 s.
@@ -50,8 +50,13 @@ fn assert_no_incidents(mode: Mode) {
     // Repeat traffic that only looks faulty: two nodes probing from the same masquerade address,
     // a request for 0.0.0.0, and pod traffic to the node's own addresses.
     let masquerade_ip = Network(1).snat_ipv4();
-    let peer_probes = [MAC_A, MAC_B].map(|mac| who_has(mac, masquerade_ip, GATEWAY_IPV4));
-    let request_for_unspecified_ip = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];
+    let peer_probes =
+        [MAC_A, MAC_B].map(|mac| broadcast_arp_request(mac, masquerade_ip, GATEWAY_IPV4));
+    let request_for_unspecified_ip = [broadcast_arp_request(
+        BRIDGE_MAC,
+        NODE_IPV4,
+        Ipv4Addr::UNSPECIFIED,
+    )];
     let start = Instant::now();
     while start.elapsed() < TRAFFIC_DURATION {
         send(&rig, &peer_probes);
@@ -75,7 +80,7 @@ fn assert_no_incidents(mode: Mode) {
     send(&rig, &[arp_reply(MAC_A, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
     // `start_node` has used the marker IDs 1 and 2.
     let marker_id = 3;
-    sync_with_marker(&rig, marker_id);
+    wait_for_counter_reading(&rig, marker_id);
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
@@ -93,7 +98,7 @@ fn assert_no_incidents(mode: Mode) {
     agent.signal(Signal::SIGCONT).unwrap();
     // Let four more counter readings pass.
     for reading in 1..=4 {
-        sync_with_marker(&rig, marker_id + reading);
+        wait_for_counter_reading(&rig, marker_id + reading);
     }
 
     let (report, _) = rig.query_json(&["incidents", "--all"]);

@@ -4,7 +4,7 @@
 use std::{net::IpAddr, process::Stdio};
 
 use neighsteer_tests::{
-    frames::{neighbor_solicitation, who_has},
+    frames::{broadcast_arp_request, neighbor_solicitation},
     lab::{
         AgentProcess, BRIDGE_MAC, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, Manifests,
         node_manifest,
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::{
     HOST_IP,
-    faults::{Mode, all_incidents, do_nothing, provoke_incidents, send, sync_with_marker},
+    faults::{Mode, all_incidents, no_traffic, provoke_incidents, send, wait_for_counter_reading},
     rig::{Rig, STEER, eventually},
 };
 
@@ -28,8 +28,8 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
         Mode::Observing => rig.agent(&nodes_flag),
         Mode::Steering => rig.steering_agent_with(&[&STEER[..], &nodes_flag].concat()),
     };
-    let marker_id = 1;
-    sync_with_marker(&rig, marker_id);
+    let reading_number = 1;
+    wait_for_counter_reading(&rig, reading_number);
     (rig, manifests, agent)
 }
 
@@ -48,8 +48,8 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         let key = format!("node-address-taken {BRIDGE_MAC}");
         // A clone of the disk image also has the same chassis ID.
         let clone = node_manifest("clone", &rig.lab.chassis(), BRIDGE_MAC, HOST_IP, ipv6);
-        manifests.write("clone", &clone).unwrap();
-        provoke_incidents(&rig, [(key.clone(), "the node clone, at")], do_nothing);
+        manifests.write_object("clone", &clone).unwrap();
+        provoke_incidents(&rig, [(key.clone(), "the node clone, at")], no_traffic);
         let why = rig.run(&["why", "tenant-1", &HOST_IP.to_string()]);
         let text = String::from_utf8(why.stdout).unwrap();
         assert!(text.contains("another host has this node's MAC"), "{text}");
@@ -58,7 +58,7 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         // Without its Node object, the clone is still detected from the frames it sends.
         manifests.remove("clone").unwrap();
         let frames = [
-            who_has(BRIDGE_MAC, HOST_IP, GATEWAY_IPV4),
+            broadcast_arp_request(BRIDGE_MAC, HOST_IP, GATEWAY_IPV4),
             neighbor_solicitation(BRIDGE_MAC, ipv6, GATEWAY_IPV6),
         ];
         let expected_text = format!("it sends ARP or NDP as {HOST_IP}, {ipv6}");
@@ -94,9 +94,9 @@ fn new_bridge_mac_and_link_local_address_are_recognised_as_local() {
         provoke_incidents(&rig, [expected], send_requests);
         // Wait long enough that an incident would open if the agent treated the address as a VIP
         // claimed by another host.
-        for marker in 2..7 {
+        for reading_number in 2..7 {
             send_requests();
-            sync_with_marker(&rig, marker);
+            wait_for_counter_reading(&rig, reading_number);
         }
         eventually(
             "the link-local address to be attributed to this node",

@@ -10,9 +10,10 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    ChildGuard, HOST_IP, MAC_A, MAC_B, NO_INCIDENTS, add_vm_port, arping, arping_at, failing_step,
+    ChildGuard, HOST_IP, MAC_A, MAC_B, NO_INCIDENTS, add_vm_port, arping, arping_at,
+    failing_why_step,
     ordinary::run_on_host,
-    rig::{LockHolder, PING, Rig, STEER},
+    rig::{LockHolder, PING_TIMEOUT, Rig, STEER},
     wait_for_incidents, wait_for_incidents_to_close,
 };
 
@@ -29,10 +30,12 @@ fn duplicate_address_does_not_affect_other_destinations() {
     wait_for_incidents(&rig, &[format!("address-disputed {HOST_IP}")], || {
         rig.lab.clear_mac_bindings().unwrap();
         rig.lab.sync().unwrap();
-        rig.lab.ping(Network(1), HOST_IP.into(), PING).unwrap();
+        rig.lab
+            .ping(Network(1), HOST_IP.into(), PING_TIMEOUT)
+            .unwrap();
     });
 
-    let failed_step = |address: &str| failing_step(&rig, &["tenant-1", address]);
+    let failed_step = |address: &str| failing_why_step(&rig, &["tenant-1", address]);
     // `why` sends an ARP request, and both hosts reply.
     assert_eq!(failed_step(&duplicate_ip).as_deref(), Some("wire"));
     assert_eq!(failed_step(&GATEWAY_IPV4.to_string()), None);
@@ -43,12 +46,17 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     // Disable redirects. These flows rewrite the old MAC to the new one, and would hide the fault
     // for a minute.
-    let _agent =
-        rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
+    let _agent = rig.steering_agent_with(
+        &[
+            &STEER[..],
+            &["--no-redirect", crate::rig::LONG_MIRROR_GRACE_FLAG],
+        ]
+        .concat(),
+    );
     arping(&rig, MAC_A, HOST_IP).wait();
     crate::insert_follower_rows(&rig);
     // Simulate another agent that holds the lock but does not mirror.
-    let holder = LockHolder::start(&rig, "steal");
+    let holder = LockHolder::steal(&rig);
     rig.wait_until_status("the agent to lose the mirror lock", |status| {
         status["mirror_lock"] != "held"
     });
@@ -56,7 +64,7 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     let expected = [format!("old-mac {HOST_IP}")];
     wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, HOST_IP).wait());
     let address = HOST_IP.to_string();
-    let failed_step = |network: &str| failing_step(&rig, &[network, &address, "--passive"]);
+    let failed_step = |network: &str| failing_why_step(&rig, &[network, &address, "--passive"]);
     assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));
     assert_eq!(failed_step("default"), None);
     drop(holder);
@@ -89,13 +97,16 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
             .unwrap();
     });
     assert_eq!(
-        failing_step(&rig, &["tenant-1", &HOST_IP.to_string()]).as_deref(),
+        failing_why_step(&rig, &["tenant-1", &HOST_IP.to_string()]).as_deref(),
         Some("answer")
     );
     let to_hidden = ["tenant-1", "172.18.0.8", "--passive"];
-    assert_eq!(failing_step(&rig, &to_hidden).as_deref(), Some("answer"));
     assert_eq!(
-        failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
+        failing_why_step(&rig, &to_hidden).as_deref(),
+        Some("answer")
+    );
+    assert_eq!(
+        failing_why_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
         None
     );
     rig.lab.set_flows(FlowSet::Base).unwrap();
@@ -110,19 +121,20 @@ fn flapping_mac_is_reported_with_both_ports() {
     let expected = [format!("mac-moves {MAC_A}")];
     wait_for_incidents(&rig, &expected, || {
         arping(&rig, MAC_A, HOST_IP).wait();
+        // A frame sent on vm1 enters the bridge through its veth peer, vm0.
         arping_at(rig.lab.node_netns(), "vm1", MAC_A, HOST_IP).wait();
     });
 
     let why_arguments = ["tenant-1", &HOST_IP.to_string(), "--passive"];
     // The `flows` step may fail first, because the router's packets do not reach the MAC while it
     // is on vm0.
-    let failed_step = failing_step(&rig, &why_arguments);
+    let failed_step = failing_why_step(&rig, &why_arguments);
     assert!(
         matches!(failed_step.as_deref(), Some("incident" | "flows")),
         "{failed_step:?}"
     );
     assert_eq!(
-        failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
+        failing_why_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
         None
     );
     let (report, _) = rig.query_json(&["incidents"]);
@@ -170,9 +182,11 @@ fn full_tables_and_rate_limits_are_reported() {
         "mirror-full mirror".to_owned(),
     ];
     wait_for_incidents(&rig, &expected, reply_from_many_hosts);
-    let failed_step = |address| failing_step(&rig, &["tenant-1", address, "--passive"]);
-    assert_eq!(failed_step("172.18.0.99").as_deref(), Some("incident"));
-    assert_eq!(failed_step("fd00:18::1"), None);
+    let failed_step = |address| failing_why_step(&rig, &["tenant-1", address, "--passive"]);
+    let unknown_host = "172.18.0.99";
+    let ipv6_gateway = "fd00:18::1";
+    assert_eq!(failed_step(unknown_host).as_deref(), Some("incident"));
+    assert_eq!(failed_step(ipv6_gateway), None);
 
     let size = "other_config:mac-table-size=8192";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();

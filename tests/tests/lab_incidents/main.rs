@@ -9,6 +9,7 @@ mod incidents;
 mod node_checks;
 mod ordinary;
 mod other_mirror;
+mod resubmit_limit;
 mod services;
 mod sharing;
 mod silent;
@@ -37,7 +38,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PING, Rig, STEER, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, STEER, eventually};
 
 const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
@@ -78,11 +79,12 @@ fn wait_for_incidents(rig: &Rig, expected: &[String], action: impl Fn()) {
 }
 
 fn wait_for_incidents_to_close(rig: &Rig) {
-    wait_for_incidents(rig, NO_INCIDENTS, faults::do_nothing);
+    wait_for_incidents(rig, NO_INCIDENTS, faults::no_traffic);
 }
 
-/// Runs `why` and returns the name of its first failing step.
-fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
+/// Runs `why` and returns the name of its first failing step. For example, `wire` fails if no host
+/// replies to a probe, and `answer` fails if the reply does not reach the router.
+fn failing_why_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let failed_step = steps.iter().find(|step| step["is_right"] == false);
@@ -162,7 +164,8 @@ impl Drop for ChildGuard {
 fn insert_follower_rows(rig: &Rig) {
     let ip = HOST_IP.to_string();
     let mac = MAC_A.to_string();
-    rig.wait_for_bindings(HOST_IP.into(), &[0]);
+    let default_network = 0;
+    rig.wait_for_bindings_on_networks(HOST_IP.into(), &[default_network]);
     for network in rig.lab.udns() {
         rig.lab
             .insert_mac_binding(network, &ip, &mac, rig::now_ms())
@@ -174,7 +177,10 @@ fn insert_follower_rows(rig: &Rig) {
 fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
-    let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
+    let reply = rig
+        .lab
+        .ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT)
+        .unwrap();
     assert!(reply.is_some());
     assert_eq!(open_incidents(&rig), Vec::<String>::new());
 
@@ -200,7 +206,10 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     );
 
     let to_gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
-    assert_eq!(failing_step(&rig, &to_gateway).as_deref(), Some("incident"));
+    assert_eq!(
+        failing_why_step(&rig, &to_gateway).as_deref(),
+        Some("incident")
+    );
     assert!(
         get_from_agent(&rig, "/metrics")
             .contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1")
@@ -212,6 +221,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
         rig.lab
             .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
             .unwrap();
+        // `why` sends a probe, which shows the agent that only one host has the address now.
         rig.run(&["why", "default", &HOST_IP.to_string()]);
     });
 
@@ -331,13 +341,16 @@ fn why_reports_first_failing_step() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent();
     assert_eq!(
-        failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
+        failing_why_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
         None
     );
-    assert_eq!(failing_step(&rig, &["default", "8.8.8.8"]), None);
+    assert_eq!(failing_why_step(&rig, &["default", "8.8.8.8"]), None);
 
     let to_unused_ip = ["tenant-1", &UNUSED_IP.to_string()];
-    assert_eq!(failing_step(&rig, &to_unused_ip).as_deref(), Some("wire"));
+    assert_eq!(
+        failing_why_step(&rig, &to_unused_ip).as_deref(),
+        Some("wire")
+    );
 }
 
 #[test]
@@ -361,8 +374,8 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     // Disable the meter. A single reply fanned out to this many routers would exceed it and raise a
     // second incident.
     let rig = Rig::new(Lab::builder().meter(false).udns(100));
-    // Install the legacy flows first. The no-flood flags remain set after switching to the base
-    // flows.
+    // Start with a bridge that does not copy frames to every router. `Legacy` installs such fan-out
+    // flows and sets the no-flood flags. `Base` then removes those flows, but keeps the flags.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let _agent = rig.agent(&[]);
@@ -390,15 +403,16 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     wait_for_open_incidents(&["lookup-limit uplink"]);
     let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
-    // There are 101 routers: those of 100 UDNs and of the default network.
+    // There are 101 routers: those of 100 UDNs and of the default network. The message names only
+    // a few, and says how many more there are.
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
 
     let gateway = GATEWAY_IPV4.to_string();
     assert_eq!(
-        failing_step(&rig, &["tenant-99", &gateway]).as_deref(),
+        failing_why_step(&rig, &["tenant-99", &gateway]).as_deref(),
         Some("answer")
     );
-    assert_eq!(failing_step(&rig, &["default", &gateway]), None);
+    assert_eq!(failing_why_step(&rig, &["default", &gateway]), None);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     wait_for_open_incidents(&[]);
 }
@@ -419,7 +433,7 @@ fn scans_and_floods_are_reported() {
     };
     let scan_incident = format!("scan {}", Network(1).external_port());
     wait_for_incidents(&rig, std::slice::from_ref(&scan_incident), scan);
-    let failed_step = |address: &str| failing_step(&rig, &["tenant-1", address, "--passive"]);
+    let failed_step = |address: &str| failing_why_step(&rig, &["tenant-1", address, "--passive"]);
     assert_eq!(failed_step("172.18.0.100").as_deref(), Some("incident"));
     assert_eq!(failed_step("172.18.0.99"), None);
     wait_for_incidents(&rig, &[scan_incident, "flood uplink".to_owned()], || {

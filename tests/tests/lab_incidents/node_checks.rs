@@ -15,7 +15,6 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    HTTP,
     alerts::assert_alert_fires,
     faults::{Mode, all_incidents, start_node},
     open_incidents,
@@ -23,7 +22,7 @@ use crate::{
 };
 
 /// Starts a node with the flows of OVN-Kubernetes v1.3.
-fn start_v1_3_node(mode: Mode) -> (Rig, AgentProcess) {
+pub(crate) fn start_v1_3_node(mode: Mode) -> (Rig, AgentProcess) {
     start_node(Lab::builder().release(Release::V1_3), mode)
 }
 
@@ -67,7 +66,7 @@ fn try_connect(rig: &Rig) -> Result<(), &'static str> {
 }
 
 /// Runs `status`, and returns whether the node is healthy along with the output.
-fn status(rig: &Rig) -> (bool, String) {
+pub(crate) fn status(rig: &Rig) -> (bool, String) {
     let output = rig.query(&["status"]).output().unwrap();
     (
         output.status.success(),
@@ -120,7 +119,7 @@ fn wait_for_recovery(rig: &Rig) {
 }
 
 #[track_caller]
-fn assert_prints(rig: &Rig, command: &[&str], code: i32, expected: &str) {
+pub(crate) fn assert_prints(rig: &Rig, command: &[&str], code: i32, expected: &str) {
     let output = rig.run(command);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
@@ -247,7 +246,7 @@ fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
     let known_host = add_new_host(&rig, Family::Ipv4);
     rig.ping(Network(1), known_host);
     // ovn-controller can send the first packet before it has installed the row's flow.
-    rig.wait_for_bindings(known_host, &[0, 1]);
+    rig.wait_for_bindings_on_networks(known_host, &[0, 1]);
     rig.nbctl(&["--wait=hv", "sync"]);
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
     let expected = "ovn-controller is not running";
@@ -302,8 +301,9 @@ fn removed_or_renumbered_uplink_is_reported() {
         let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
         let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(EXIT_ERROR), "{text}");
+        let unknown_network_advice = "give a UDN";
         assert!(
-            text.contains(expected) && !text.contains("give a UDN"),
+            text.contains(expected) && !text.contains(unknown_network_advice),
             "{text}"
         );
     };
@@ -527,70 +527,4 @@ fn dead_mirror_is_reported_without_repeated_requests() {
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
-}
-
-#[test]
-fn crowded_localnet_is_reported_per_vlan() {
-    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    for (vlan, key) in [
-        (Some(200), "lookup-limit localnet on VLAN 200"),
-        (None, "lookup-limit localnet"),
-    ] {
-        let network = rig.lab.crowd_localnet(300, vlan).unwrap().network();
-        let expected = format!(
-            "localnet networks {}",
-            network.trim_start_matches("cluster_udn_")
-        );
-        wait_until(TIMEOUT * 3, key, || {
-            if open_incidents(&rig).contains(&key.to_owned()) {
-                Ok(())
-            } else {
-                let (_, text) = status(&rig);
-                Err(text)
-            }
-        })
-        .unwrap();
-        let (_, text) = status(&rig);
-        assert!(
-            text.contains(&expected) && text.contains("steering does not fix"),
-            "{text}"
-        );
-        assert_prints(&rig, &["audit"], EXIT_FAULT, &expected);
-        assert_prints(
-            &rig,
-            &["audit"],
-            EXIT_FAULT,
-            "4096 resubmits; steering does not fix",
-        );
-    }
-    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
-}
-
-#[test]
-fn warning_precedes_resubmit_limit() {
-    let mut rig = Rig::new(Lab::builder().release(Release::V1_3).udns(5));
-    rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    let _agent = rig.agent(&["--http", HTTP]);
-    let networks_left = rig.wait_for_status("the number of networks that still fit", |status| {
-        status["resubmits"][BRIDGE]["networks_left"].as_u64()
-    });
-    let (_, text) = status(&rig);
-    assert!(!text.contains("near the resubmit limit"));
-
-    // UDNs 1 to 5 exist. Add 90% of the networks that still fit.
-    for id in 6..6 + u16::try_from(networks_left * 9 / 10).unwrap() {
-        rig.lab.add_udn(id).unwrap();
-    }
-    rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_until(TIMEOUT * 3, "`status` to succeed with a warning", || {
-        let (is_healthy, text) = status(&rig);
-        if is_healthy && text.contains("warning: bridge br-ex is near the resubmit limit") {
-            Ok(())
-        } else {
-            Err(text)
-        }
-    })
-    .unwrap();
-    assert_alert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
-    assert_prints(&rig, &["doctor"], EXIT_OK, "turn steering on");
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, arp_reply, who_has},
+    frames::{Mac, arp_announcement, arp_reply, broadcast_arp_request},
     lab::{
         BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode,
         wait_until,
@@ -23,7 +23,7 @@ use nix::{
 use serde_json::json;
 
 use crate::{
-    ChildGuard, HOST_IP, MAC_A, add_vm_port, failing_step,
+    ChildGuard, HOST_IP, MAC_A, add_vm_port, failing_why_step,
     rig::{Rig, TIMEOUT, eventually, is_request},
 };
 
@@ -104,7 +104,7 @@ fn busy_network_raises_no_incidents() {
         .map(|number| u8::try_from(number % 100).unwrap())
         .map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)))
         .flat_map(|(mac, ip)| {
-            let request = who_has(mac, ip, GATEWAY_IPV4);
+            let request = broadcast_arp_request(mac, ip, GATEWAY_IPV4);
             [request, arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)]
         })
         .collect();
@@ -230,5 +230,5 @@ fn ovn_refresh_probes_raise_no_incidents() {
     assert_eq!(report, empty_report);
 
     // The masquerade next hop never replies, but it is not on the packet's path.
-    assert_eq!(failing_step(&rig, &["tenant-1", "192.0.2.1"]), None);
+    assert_eq!(failing_why_step(&rig, &["tenant-1", "192.0.2.1"]), None);
 }

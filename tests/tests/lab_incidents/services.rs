@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use neighsteer_tests::lab::{Lab, Network};
 
 use crate::faults::{
-    Mode, incident_addresses, provoke_incidents, send_from_pod, start_node, sync_with_marker,
+    Mode, incident_addresses, provoke_incidents, send_from_pod, start_node,
+    wait_for_counter_reading,
 };
 
 fn check_unannounced_service(mode: Mode) {
@@ -19,7 +20,7 @@ fn check_unannounced_service(mode: Mode) {
     provoke_incidents(&rig, expected, || {
         send_from_pod(&rig, Network(1), &[service, unused].concat());
     });
-    sync_with_marker(&rig, 3);
+    wait_for_counter_reading(&rig, 3);
     assert_eq!(incident_addresses(&rig), unused.into());
 
     // Once the Service is deleted, traffic to its former addresses does raise incidents.

@@ -18,21 +18,21 @@ use neighsteer_tests::{
     rig::now_ms,
     southbound::now,
     stream::with_background_task,
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::{Value, json};
 
 use crate::{
-    HOST_IP, failing_step,
+    HOST_IP, failing_why_step,
     faults::{
-        Mode, all_incidents, do_nothing, provoke_incidents, send, send_from_pod, start_node,
-        sync_with_marker,
+        Mode, all_incidents, no_traffic, provoke_incidents, send, send_from_pod, start_node,
+        wait_for_counter_reading,
     },
     ordinary::run_on_host,
-    rig::{PING, Rig, eventually},
+    rig::{PING_TIMEOUT, Rig, eventually},
 };
 
-/// The marker IDs 1 and 2 are used at startup. See `sync_with_marker`.
+/// Each wait for a counter reading sends a marker frame with a unique ID. Startup uses 1 and 2.
 const FIRST_FREE_MARKER_ID: u8 = 3;
 const ONE_REPLY: usize = 1;
 const TWO_REPLIES: usize = 2;
@@ -58,7 +58,7 @@ fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
         // Even with `nodad`, Linux ignores solicitations until a worker has activated the address.
         eventually("an active IPv6 address", || {
             let mut ip = namespace.command("ip");
-            let tentative = stdout(ip.args(["-6", "addr", "show", "tentative"]));
+            let tentative = run_checked(ip.args(["-6", "addr", "show", "tentative"]));
             if tentative.is_empty() {
                 Ok(())
             } else {
@@ -116,7 +116,7 @@ fn neighbour_record(rig: &Rig, address: IpAddr) -> Value {
 
 fn ping_all(rig: &Rig) {
     for address in ADDRESSES {
-        let reply = rig.lab.ping(Network(1), address, PING).unwrap();
+        let reply = rig.lab.ping(Network(1), address, PING_TIMEOUT).unwrap();
         assert!(reply.is_some(), "no reply from {address}");
     }
 }
@@ -129,7 +129,7 @@ fn check_load_sharing(mode: Mode) {
             ping_all(&rig);
             for address in ADDRESSES.map(|address| address.to_string()) {
                 assert_eq!(
-                    failing_step(&rig, &["tenant-1", &address]),
+                    failing_why_step(&rig, &["tenant-1", &address]),
                     None,
                     "{address}"
                 );
@@ -142,7 +142,7 @@ fn check_load_sharing(mode: Mode) {
                 if is_shared { Ok(()) } else { Err(record) }
             });
             let passive = ["tenant-1", &address.to_string(), "--passive"];
-            assert_eq!(failing_step(&rig, &passive), None);
+            assert_eq!(failing_why_step(&rig, &passive), None);
         }
         if mode == Mode::Observing {
             // Routers can legitimately disagree, since each keeps whichever MAC it learned last.
@@ -167,8 +167,8 @@ fn check_load_sharing(mode: Mode) {
             assert!(output.status.success(), "{report}");
         }
         // Wait long enough for a spurious `old-mac` incident to open.
-        for marker_id in FIRST_FREE_MARKER_ID..8 {
-            sync_with_marker(&rig, marker_id);
+        for marker_id in (FIRST_FREE_MARKER_ID..).take(5) {
+            wait_for_counter_reading(&rig, marker_id);
         }
         ping_all(&rig);
     });
@@ -188,7 +188,7 @@ fn load_sharing_passes_why_when_only_host_has_entry() {
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
         assert_eq!(
-            failing_step(&rig, &["tenant-1", &HOST_IP.to_string()]),
+            failing_why_step(&rig, &["tenant-1", &HOST_IP.to_string()]),
             None
         );
     });
@@ -208,7 +208,7 @@ fn load_sharing_passes_why_when_most_rows_disagree() {
             .unwrap();
     }
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
-        assert_eq!(failing_step(&rig, &["tenant-1", &address]), None);
+        assert_eq!(failing_why_step(&rig, &["tenant-1", &address]), None);
     });
 }
 
@@ -230,9 +230,9 @@ fn duplicate_replies_report_both_hosts() {
         ping_all(&rig);
         let message = format!("{one}, {other}: each replies to the same request");
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*message));
-        provoke_incidents(&rig, expected, do_nothing);
+        provoke_incidents(&rig, expected, no_traffic);
         for address in ADDRESSES.map(|address| address.to_string()) {
-            let failed_step = failing_step(&rig, &["tenant-1", &address]);
+            let failed_step = failing_why_step(&rig, &["tenant-1", &address]);
             assert_eq!(failed_step.as_deref(), Some("wire"));
         }
     }
@@ -244,7 +244,7 @@ fn check_dual_interface_advice(macs: [[u8; 6]; 2], advice: &str) {
     with_alternating_replies(&rig, TWO_REPLIES, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
-        provoke_incidents(&rig, expected, do_nothing);
+        provoke_incidents(&rig, expected, no_traffic);
     });
 }
 
@@ -270,15 +270,15 @@ fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
     let _agent = rig.agent(&["--datapath", "xdp"]);
     // Wait for two counter readings.
     for marker_id in [1, 2] {
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
     }
     // The virtual MACs of two routers in VRRP load-balancing mode.
     let replies = [0x11, 0x12]
         .map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]))
         .map(|mac| arp_reply(mac, HOST_IP, BRIDGE_MAC, NODE_IPV4));
-    for marker_id in FIRST_FREE_MARKER_ID..7 {
+    for marker_id in (FIRST_FREE_MARKER_ID..).take(4) {
         send(&rig, &replies);
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
     }
     assert_eq!(all_incidents(&rig), Vec::<Value>::new());
 }

@@ -18,14 +18,15 @@ use serde_json::json;
 
 use crate::{
     MAC_A, MAC_B, UNUSED_IP,
-    faults::{Mode, incident_addresses, provoke_incidents, start_node, sync_with_marker},
+    faults::{Mode, incident_addresses, provoke_incidents, start_node, wait_for_counter_reading},
     open_incidents,
-    rig::{PING, Rig, TIMEOUT, eventually},
+    rig::{PING_TIMEOUT, Rig, TIMEOUT, eventually},
 };
 
-/// `sync_with_marker` waits until the agent has seen a frame with a unique ID.
-/// `start_node` uses the marker IDs 1 and 2.
+/// The first marker ID that `start_node` has not used. A marker is a frame with a unique ID, and
+/// `wait_for_counter_reading` returns once the agent has seen it.
 const FIRST_FREE_MARKER_ID: u8 = 3;
+const IPPROTO_TCP: u8 = 6;
 const SERVICE_PORT: u16 = 80;
 const FILTERED_PORT: u16 = 81;
 
@@ -42,7 +43,7 @@ fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
     for &address in addresses {
         eventually("a ping reply", || {
             rig.lab
-                .ping(Network(1), address, PING)
+                .ping(Network(1), address, PING_TIMEOUT)
                 .unwrap()
                 .ok_or(address)
         });
@@ -75,7 +76,7 @@ fn block_tcp_port(namespace: &Namespace, port: u16) {
     for family in ["-4", "-6"] {
         run_ip(
             namespace,
-            &format!("{family} rule add ipproto 6 sport {port} blackhole"),
+            &format!("{family} rule add ipproto {IPPROTO_TCP} sport {port} blackhole"),
         );
     }
 }
@@ -102,7 +103,7 @@ fn ignore_pings(namespace: &Namespace) {
 
 /// Returns whether two timestamps of an incident are more than `gap_ms` apart. Returns `false` if
 /// they are missing because the incident is not open.
-fn are_further_apart(start_ms: Option<i64>, end_ms: Option<i64>, gap_ms: i64) -> bool {
+fn spans_more_than(start_ms: Option<i64>, end_ms: Option<i64>, gap_ms: i64) -> bool {
     start_ms
         .zip(end_ms)
         .is_some_and(|(start, end)| end - start > gap_ms)
@@ -127,7 +128,7 @@ fn check_changed_mac_incidents(mode: Mode) {
     rig.lab.add_external_host(remote_ip).unwrap();
     let [ipv4, ipv6] = peer.addresses();
     wait_for_ping_replies(&rig, &[ipv4, ipv6, remote_ip]);
-    sync_with_marker(&rig, FIRST_FREE_MARKER_ID);
+    wait_for_counter_reading(&rig, FIRST_FREE_MARKER_ID);
 
     // The peer changes its MAC. The other targets never answered, so they raise no incident.
     let old_mac = peer.mac();
@@ -135,9 +136,9 @@ fn check_changed_mac_incidents(mode: Mode) {
     let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
     let targets = [firewall.ipv4().into(), blocked_ip, ipv4, ipv6];
     for incident in provoke_incidents(&rig, expected, || ping_each(&rig, &targets)) {
-        let figures = &incident["figures"];
-        assert_eq!(figures["macs"], json!([old_mac.to_string()]), "{incident}");
-        let networks = figures["networks"].as_array().unwrap();
+        let details = &incident["figures"];
+        assert_eq!(details["macs"], json!([old_mac.to_string()]), "{incident}");
+        let networks = details["networks"].as_array().unwrap();
         assert!(networks.contains(&json!("tenant-1")), "{incident}");
     }
     assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
@@ -205,7 +206,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     let keys = [ipv4, ipv6].map(|address| format!("silent-host {address}"));
     let expected = || {
         keys.clone()
-            .map(|key| (key, "is answered, packets are not"))
+            .map(|key| (key, "is answered, but IP packets are not"))
     };
     // The hosts reply to the agent's healing probes.
     provoke_incidents(&rig, expected(), send_unanswered_traffic);
@@ -217,7 +218,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
         let text = String::from_utf8_lossy(&why.stdout);
         assert_eq!(why.status.code(), Some(EXIT_FAULT), "{text}");
         assert!(
-            text.contains(&format!("{protocol} is answered, packets are not")),
+            text.contains(&format!("{protocol} is answered, but IP packets are not")),
             "{text}"
         );
     }
@@ -251,7 +252,7 @@ fn why_fails_for_stopped_host_despite_probe_reply() {
 
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);
     assert_eq!(why.status.code(), Some(EXIT_FAULT), "{why:?}");
-    provoke_incidents(&rig, [(key, "is answered, packets are not")], || {
+    provoke_incidents(&rig, [(key, "is answered, but IP packets are not")], || {
         ping_each(&rig, &[address])
     });
 }
@@ -280,14 +281,14 @@ fn dead_host_incident_stays_open_until_host_replies() {
         "both incidents to stay open for 30 s without traffic",
         || {
             let (report, _) = rig.query_json(&["incidents"]);
-            let is_still_open = |index: usize| {
+            let is_unchanged_for_30_s = |index: usize| {
                 let incident = &report["open"][index];
                 let since_ms = incident["since_ms"].as_i64();
                 let changed_ms = incident["changed_ms"].as_i64();
                 let last_ms = incident["last_ms"].as_i64();
-                are_further_apart(changed_ms.or(since_ms), last_ms, 30_000)
+                spans_more_than(changed_ms.or(since_ms), last_ms, 30_000)
             };
-            if is_still_open(0) && is_still_open(1) {
+            if is_unchanged_for_30_s(0) && is_unchanged_for_30_s(1) {
                 Ok(())
             } else {
                 Err(report)
@@ -324,12 +325,12 @@ fn unplugging_and_replugging_cable_raises_single_incident() {
 
     set_cable(&rig, "down");
     let key = format!("no-carrier {}", rig.lab.uplink());
-    wait_until(TIMEOUT * 2, "the incident to last 10 s", || {
+    wait_until(TIMEOUT * 2, "the incident to last more than 9 s", || {
         ping_each(&rig, &targets);
         let (report, _) = rig.query_json(&["incidents"]);
         let since_ms = report["open"][0]["since_ms"].as_i64();
         let last_ms = report["open"][0]["last_ms"].as_i64();
-        if are_further_apart(since_ms, last_ms, 9_000) {
+        if spans_more_than(since_ms, last_ms, 9_000) {
             Ok(())
         } else {
             Err(report)
@@ -367,14 +368,14 @@ fn hardware_offload_suppresses_silent_host_incidents_with_note() {
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
-    sync_with_marker(&rig, FIRST_FREE_MARKER_ID);
+    wait_for_counter_reading(&rig, FIRST_FREE_MARKER_ID);
 
     // Offloaded replies bypass the eBPF program. Simulate that by not replying at all.
     ignore_pings(peer.namespace());
     // Keep pinging for seven more counter readings, which gives an incident time to open.
-    for marker_id in 4..11 {
+    for marker_id in (FIRST_FREE_MARKER_ID + 1..).take(7) {
         ping_each(&rig, &peer.addresses());
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
     }
     assert_eq!(incident_addresses(&rig), [].into());
     eventually("the note about hardware offload", || {
@@ -434,11 +435,12 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     add_permanent_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
     wait_for_ping_replies(&rig, &gateways);
     ignore_pings(rig.lab.external_netns());
-    for marker_id in FIRST_FREE_MARKER_ID..8 {
+    // Keep pinging for five counter readings.
+    for marker_id in (FIRST_FREE_MARKER_ID..).take(5) {
         ping_each(&rig, &gateways);
         // Only the traffic matters here: it shows that the gateway still forwards.
         is_syn_answered(&rig, remote_ip, SERVICE_PORT);
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
     }
     assert_eq!(incident_addresses(&rig), [].into());
 }

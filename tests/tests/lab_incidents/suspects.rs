@@ -11,7 +11,7 @@ use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
     HOST_IP, UNUSED_IP,
-    faults::{Mode, all_incidents, do_nothing, provoke_incidents, send_from_pod, start_node},
+    faults::{Mode, all_incidents, no_traffic, provoke_incidents, send_from_pod, start_node},
     open_incidents,
     rig::{TIMEOUT, eventually},
     wait_for_incidents_to_close,
@@ -23,12 +23,13 @@ fn incident_stays_open_while_check_cannot_run() {
     let flow = "priority=998,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
     let key = "frames-dropped ARP replies".to_owned();
-    provoke_incidents(&rig, [(key.clone(), "priority=998")], do_nothing);
+    provoke_incidents(&rig, [(key.clone(), "priority=998")], no_traffic);
     // Disable the OpenFlow version that the agent needs to read the flows.
     rig.lab
         .vsctl(["set", "bridge", BRIDGE, "protocols=OpenFlow13"])
         .unwrap();
-    // Each reading updates `last_ms`. An incident closes 10 s after its fault was last found.
+    // An incident closes 10 s after `last_ms`, when its fault was last reported. It therefore stays
+    // open as long as `last_ms` keeps advancing.
     let last_ms = || all_incidents(&rig)[0]["last_ms"].as_i64().unwrap();
     rig.wait_until_status("a failed check", |status| {
         status["not_checked"][BRIDGE].is_string()
@@ -63,7 +64,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     rig.lab.add_external_host(UNUSED_IP.into()).unwrap();
     // Stall the agent, so that it mirrors the new row only once the database cannot grow.
     agent.signal(Signal::SIGSTOP).unwrap();
-    rig.source_learns_next_hop(&HOST_IP.to_string());
+    rig.make_source_learn_next_hop(&HOST_IP.to_string());
     let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
     let set_file_size_limit = |bytes: &str| {
         let status = Command::new("prlimit")
@@ -77,7 +78,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     provoke_incidents(
         &rig,
         [("daemon-down OVN_Southbound".to_owned(), expected_error)],
-        do_nothing,
+        no_traffic,
     );
     let output = rig.run(&["why", "tenant-1", &UNUSED_IP.to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();

@@ -13,18 +13,18 @@ use neighsteer_tests::{
 
 use crate::{
     HOST_IP, MAC_A, MAC_B, arping,
-    faults::{provoke_incidents, send, sync_with_marker},
-    rig::{LONG_GRACE, LockHolder, Rig, TIMEOUT},
+    faults::{provoke_incidents, send, wait_for_counter_reading},
+    rig::{LONG_MIRROR_GRACE_FLAG, LockHolder, Rig, TIMEOUT},
 };
 
 #[test]
 fn stale_rows_covered_by_redirect_raise_no_incident() {
     let rig = Rig::with_udns(2);
-    let _agent = rig.steering_agent_with(&["--steer", LONG_GRACE]);
+    let _agent = rig.steering_agent_with(&["--steer", LONG_MIRROR_GRACE_FLAG]);
     arping(&rig, MAC_A, HOST_IP).wait();
     crate::insert_follower_rows(&rig);
     // Steal the mirror lock so that the followers keep the old MAC.
-    let _holder = LockHolder::start(&rig, "steal");
+    let _holder = LockHolder::steal(&rig);
     rig.wait_until_status("the agent to lose the mirror lock", |status| {
         status["mirror_lock"] != "held"
     });
@@ -35,7 +35,7 @@ fn stale_rows_covered_by_redirect_raise_no_incident() {
 
     // Wait out the 5 s grace period for routers to learn a MAC. Readings are 2 s apart.
     for marker in 1..=6 {
-        sync_with_marker(&rig, marker);
+        wait_for_counter_reading(&rig, marker);
     }
 
     let (neighbours, _) = rig.query_json(&["neighbors", &HOST_IP.to_string()]);

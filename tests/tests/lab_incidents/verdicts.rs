@@ -15,13 +15,14 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    MAC_A, NO_INCIDENTS, UNUSED_IP, failing_step,
+    MAC_A, NO_INCIDENTS, UNUSED_IP, failing_why_step,
     faults::{
-        Mode, do_nothing, provoke_incidents, send, send_from_pod, start_node, sync_with_marker,
+        Mode, no_traffic, provoke_incidents, send, send_from_pod, start_node,
+        wait_for_counter_reading,
     },
     get_from_agent, open_incidents,
     ordinary::run_on_host,
-    rig::{PING, eventually},
+    rig::{PING_TIMEOUT, eventually},
     wait_for_incidents,
 };
 
@@ -37,7 +38,9 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
         )
     };
     let ping = || {
-        rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
+        rig.lab
+            .ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT)
+            .unwrap();
     };
 
     // A second host takes the gateway's IPv4 address.
@@ -49,10 +52,10 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     });
 
     // The incident must outlast the alert's one-minute delay. Each iteration waits for the
-    // agent's next counter reading, which takes about 2 s.
+    // agent's next counter reading, which takes about 2 s. `start_node` has used IDs 1 and 2.
     for marker_id in 3..36 {
         ping();
-        sync_with_marker(&rig, marker_id);
+        wait_for_counter_reading(&rig, marker_id);
         assert!(
             get_from_agent(&rig, "/metrics")
                 .contains("neighsteer_next_hop_incidents{cause=\"address-disputed\"} 1")
@@ -60,9 +63,9 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     }
 
     // Traffic through the disputed gateway is affected, but IPv6 is not.
-    assert!(failing_step(&rig, &["tenant-1", "8.8.8.8", "--passive"]).is_some());
+    assert!(failing_why_step(&rig, &["tenant-1", "8.8.8.8", "--passive"]).is_some());
     assert_eq!(
-        failing_step(&rig, &["tenant-1", "fd00:18::1", "--passive"]),
+        failing_why_step(&rig, &["tenant-1", "fd00:18::1", "--passive"]),
         None
     );
 
@@ -91,14 +94,17 @@ fn no_answer_incident_appears_in_passive_why_and_status() {
         }
     };
     with_background_task(send_until_done, || {
-        wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], do_nothing);
+        wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], no_traffic);
         assert!(rig.run(&["bundle", &bundle]).status.success());
         for flag in ["--passive", &format!("--from={bundle}")] {
             assert_eq!(
-                failing_step(&rig, &["tenant-1", &address, flag]).as_deref(),
+                failing_why_step(&rig, &["tenant-1", &address, flag]).as_deref(),
                 Some("incident")
             );
-            assert_eq!(failing_step(&rig, &["tenant-1", "172.18.0.1", flag]), None);
+            assert_eq!(
+                failing_why_step(&rig, &["tenant-1", "172.18.0.1", flag]),
+                None
+            );
         }
         let status = String::from_utf8(rig.query(&["status"]).output().unwrap().stdout).unwrap();
         assert!(
@@ -143,8 +149,8 @@ fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
         ]);
     }
     rig.lab.sync().unwrap();
-    rig.source_learns("192.0.2.1");
-    rig.wait_for_bindings(std::net::IpAddr::V4(next_hop), &[0, 1, 2]);
+    rig.insert_source_binding("192.0.2.1");
+    rig.wait_for_bindings_on_networks(std::net::IpAddr::V4(next_hop), &[0, 1, 2]);
     // An announcement leaves the rows stale, so the incident advises sending a reply instead.
     provoke_incidents(&rig, [(format!("old-mac {next_hop}"), "arping -A")], || {
         send(&rig, &[arp_announcement(MAC_A, next_hop)])

@@ -290,7 +290,8 @@ async fn full_table_fails_commit_and_reports_flow() {
         panic!("{error:?}")
     };
     assert_eq!(error, "OFPFMFC_TABLE_FULL");
-    assert_eq!(request, format!("the flow `{}`", EXAMPLE_FLOWS[2]));
+    let first_flow_over_limit = EXAMPLE_FLOWS[2];
+    assert_eq!(request, format!("the flow `{first_flow_over_limit}`"));
     assert!(ovs.dump().is_empty(), "{:#?}", ovs.dump());
 }
 

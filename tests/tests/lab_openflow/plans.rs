@@ -173,9 +173,10 @@ async fn foreign_flows_are_left_untouched() {
 
     let plan = steering_plan(None);
     apply_plan(&vswitch, &switch, &plan).await;
-    let gate_off_plan = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
+    let plan_without_steering =
+        neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
     assert_eq!(
-        apply_plan(&vswitch, &switch, &gate_off_plan).await,
+        apply_plan(&vswitch, &switch, &plan_without_steering).await,
         PLANNED_FLOWS
     );
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
@@ -189,7 +190,7 @@ async fn foreign_flows_are_left_untouched() {
 
 #[tokio::test]
 async fn deletion_only_removes_flows_with_our_cookie() {
-    let (vswitch, switch) = start_bridge();
+    let (_vswitch, switch) = start_bridge();
     let ours = steering_plan(None).flows.remove(0);
     let theirs = Flow {
         cookie: neighsteer::openflow::Cookie(0xdef_f105),
@@ -214,7 +215,6 @@ async fn deletion_only_removes_flows_with_our_cookie() {
     let changes = diff(std::slice::from_ref(&ours), &installed);
     assert_eq!(changes.foreign, [theirs]);
     assert!(changes.is_empty());
-    drop(vswitch);
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<De
         .unwrap();
     let trace = Trace::parse(bridge, text);
     let first = trace
-        .external
+        .external_lookups
         .first()
         .unwrap_or_else(|| panic!("{}", trace.raw));
     if first.priority != Some(STEERING_PRIORITY) {

@@ -123,7 +123,7 @@ async fn missing_column_is_reported_until_restored() {
             .any(|error| matches!(**error, SessionError::Schema(_)))
     })
     .await;
-    let text = neighsteer::agent::chain(&**peer.errors.last().unwrap());
+    let text = neighsteer::agent::format_error_chain(&**peer.errors.last().unwrap());
     assert!(text.contains("neighsteer_added"), "{text}");
     convert(
         &server,

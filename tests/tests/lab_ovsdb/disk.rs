@@ -48,7 +48,7 @@ impl SmallDisk {
         while file.write_all(&[0; 4096]).is_ok() {}
     }
 
-    fn empty(&self) {
+    fn free_up_space(&self) {
         fs::remove_file(self.filler()).unwrap();
     }
 }
@@ -88,7 +88,7 @@ async fn full_disk_rejects_writes_without_losing_commits() {
     let (_, cause) = aborted.cause().unwrap();
     assert_eq!(cause.kind, ErrorKind::InputOutput);
 
-    disk.empty();
+    disk.free_up_space();
     writer.wait_for_commits().await;
     let outcomes = writer.stop().await;
     writer::assert_consistent(&mut peer, &outcomes, southbound_options(&server)).await;

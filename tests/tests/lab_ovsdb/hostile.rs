@@ -269,8 +269,9 @@ async fn reconnect_applies_incremental_update_to_cache() {
     );
     assert_eq!(params[LAST_TRANSACTION_PARAM], NIL_UUID);
     drop(connection);
-    // The leading `true` marks a delta. `ROW` doubles as the new transaction ID.
-    let delta = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
+    // The leading `true` marks a delta. Any UUID other than `TRANSACTION` will do as its ID.
+    let new_transaction = ROW;
+    let delta = format!(r#"[true,"{new_transaction}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
     let ((_connection, params), ()) = tokio::join!(
         server.accept_monitor(delta),
         peer.wait_until(|peer| peer.sync_count == 2)

@@ -90,7 +90,7 @@ async fn silent_server_times_out_after_two_probe_intervals() {
         server.pause().unwrap();
         let client = peer.client.clone();
         let transaction =
-            tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
+            tokio::spawn(async move { client.transact(&[Operation::comment("no-op")]).await });
         peer.wait_until(|peer| !peer.errors.is_empty()).await;
         assert!(
             matches!(*peer.errors[0], SessionError::Silent { .. }),
@@ -151,7 +151,7 @@ async fn unanswered_transaction_times_out() {
     server.pause().unwrap();
     let error = peer
         .client
-        .transact(&[Operation::comment("?")])
+        .transact(&[Operation::comment("no-op")])
         .await
         .unwrap_err();
     assert!(matches!(error, TransactError::TimedOut { .. }), "{error:?}");
@@ -185,7 +185,7 @@ async fn aborting_driver_closes_monitor_and_fails_transactions() {
     );
     let error = peer
         .client
-        .transact(&[Operation::comment("?")])
+        .transact(&[Operation::comment("no-op")])
         .await
         .unwrap_err();
     assert!(matches!(error, TransactError::ShutDown), "{error:?}");
@@ -196,7 +196,7 @@ async fn aborting_driver_leaves_outcome_of_pending_transaction_unknown() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     server.pause().unwrap();
-    let operations = [Operation::comment("?")];
+    let operations = [Operation::comment("no-op")];
     let mut transaction = Box::pin(peer.client.transact(&operations));
     // The first poll hands the transaction to the driver.
     assert!(transaction.as_mut().now_or_never().is_none());
@@ -241,6 +241,7 @@ async fn set_remotes_interrupts_stalled_connection_attempt() {
     let port = silent.local_addr().unwrap().port();
     let mut peer = Peer::connect(Options {
         remotes: vec![format!("tcp:127.0.0.1:{port}").parse().unwrap()],
+        // Disable the inactivity probe.
         probe_interval: Some(Duration::ZERO),
         ..southbound_options(&new_server)
     });

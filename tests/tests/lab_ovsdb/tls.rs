@@ -18,11 +18,12 @@ use crate::{
 
 const LOCALHOST_ALT_NAMES: &str = "DNS:localhost,IP:127.0.0.1";
 
-fn issue_valid(authority: &Authority, file: &str) -> TlsFiles {
+/// Issues a valid certificate, using `name` as both its file name and its common name.
+fn issue_valid(authority: &Authority, name: &str) -> TlsFiles {
     authority
         .issue(
-            file,
-            file,
+            name,
+            name,
             Some(LOCALHOST_ALT_NAMES),
             Key::EcPkcs8,
             Validity::Valid,
@@ -65,7 +66,7 @@ async fn first_error(options: Options) -> (TlsError, String) {
     let _aborted = (&mut peer.driver).await;
     let error = peer.errors.remove(0);
     drop(peer);
-    let message = neighsteer::agent::chain(&*error);
+    let message = neighsteer::agent::format_error_chain(&*error);
     match std::sync::Arc::try_unwrap(error) {
         Ok(SessionError::Connect(ConnectError::Tls { source, .. }) | SessionError::Tls(source)) => {
             (*source, message)
@@ -94,9 +95,9 @@ enum AcceptedBy {
 async fn all_key_formats_are_supported() {
     let authority = Authority::new("authority").unwrap();
     for key in [Key::EcPkcs8, Key::EcSec1, Key::RsaPkcs8, Key::RsaPkcs1] {
-        let issue = |file| {
+        let issue = |name| {
             authority
-                .issue(file, file, Some(LOCALHOST_ALT_NAMES), key, Validity::Valid)
+                .issue(name, name, Some(LOCALHOST_ALT_NAMES), key, Validity::Valid)
                 .unwrap()
         };
         let client_files = issue("client");
@@ -337,11 +338,11 @@ async fn bad_file_errors_do_not_leak_file_contents() {
 #[tokio::test]
 async fn client_connects_once_expired_certificates_are_renewed() {
     let authority = Authority::new("authority").unwrap();
-    let issue = |file, validity| {
+    let issue = |name, validity| {
         authority
             .issue(
-                file,
-                file,
+                name,
+                name,
                 Some(LOCALHOST_ALT_NAMES),
                 Key::EcPkcs8,
                 validity,

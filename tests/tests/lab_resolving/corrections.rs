@@ -11,13 +11,13 @@ use std::{
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    frames::{Arp, BROADCAST, arp_announcement, who_has},
+    frames::{Arp, BROADCAST, arp_announcement, broadcast_arp_request},
     lab::{Lab, Network, OvnVersion, wait_until},
 };
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, eventually, now_ms},
-    scenarios::{HOSTS, MIRROR_ON_DEMAND},
+    scenarios::MIRROR_ON_DEMAND,
 };
 
 const ORIGINAL_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
@@ -59,10 +59,13 @@ pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&STEER);
     send(&rig, arp_announcement(SECOND_MAC, IP));
     wait_for_mac(&rig, IP.into(), SECOND_MAC, TIMEOUT);
-    send(&rig, who_has(THIRD_MAC, IP, Ipv4Addr::new(172, 18, 7, 8)));
+    send(
+        &rig,
+        broadcast_arp_request(THIRD_MAC, IP, Ipv4Addr::new(172, 18, 7, 8)),
+    );
     wait_for_mac(&rig, IP.into(), THIRD_MAC, TIMEOUT);
     // Routers that had no row must not learn the address, just as they wouldn't without steering.
-    rig.wait_for_bindings(HOSTS[0], &[1, 3]);
+    rig.wait_for_bindings_on_networks(IP.into(), &[1, 3]);
 }
 
 pub fn multicast_mac_reaches_followers(version: OvnVersion) {
@@ -96,8 +99,8 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
             Err(moving)
         }
     });
-    // Updates for a flapping address are paused for at least 10 s, so use a shorter timeout. Keep
-    // resending the announcement in case OVN's meter drops it.
+    // Updates for a flapping address are paused for at least 10 s. The final MAC must not wait that
+    // long. Keep resending the announcement in case OVN's meter drops it.
     wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
         send(&rig, arp_announcement(THIRD_MAC, IP));
         let rows = rig.lab.mac_bindings(IP.into()).unwrap();
@@ -111,7 +114,8 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
     .unwrap();
 }
 
-/// Also covers the case where the announcement's packet-in is lost in a broadcast storm.
+/// The agent misses the announcement because it is down. It would also miss it if the packet-in
+/// were lost in a broadcast storm.
 pub fn missed_failover_reaches_followers_after_restart(version: OvnVersion) {
     let rig = Rig::new(Lab::builder().version(version).udns(2));
     insert_bindings(&rig, &[Network(1)], IP.into());

@@ -9,13 +9,13 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{
         AgentProcess, EXTERNAL_INTERFACE, Family, GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
         wait_until,
     },
     responder::reply,
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::json;
 
@@ -104,7 +104,7 @@ fn idle_requests(node: &Node) -> [usize; 2] {
     let frames: Vec<_> = hosts
         .iter()
         .map(|host| match *host {
-            IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
+            IpAddr::V4(host) => broadcast_arp_request(GATEWAY_MAC, host, NODE_IPV4),
             // OVN does not create a binding from an NS, so send an NA.
             IpAddr::V6(_) => reply(GATEWAY_MAC, *host),
         })
@@ -187,7 +187,7 @@ fn recovery_times(node: &Node) -> [Duration; 4] {
         "address",
         "02:aa:00:00:00:02",
     ];
-    stdout(
+    run_checked(
         rig.lab
             .external_netns()
             .command("ip")
@@ -226,17 +226,16 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
     let tolerance = age_threshold() / 2;
 
-    // The node without an agent can be fast by luck, so the limit has a minimum. For one threshold
-    // after the last reply, ovn-controller may either refresh a row or probe it. A probe is only
-    // certain two checks later, at 11/8 of the threshold. The minimum is above that, but below the
-    // roughly two thresholds that a row lives if it is never probed.
-    let min_limit = age_threshold() * 13 / 8;
+    // The node without an agent can be fast by luck, so always allow enough time for a probe.
+    // ovn-controller is certain to probe a row by 11/8 of the threshold (one threshold plus two
+    // checks). A row that is never probed lives for about 16/8, which must still fail the test.
+    let always_allowed = age_threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
     let dead_host_lag = age_threshold() / 2;
     let moved_host_lag = Duration::ZERO;
 
     for (version, [baseline, default_agent, mirror_all]) in times {
-        let limits = baseline.map(|time| (time + tolerance).max(min_limit));
+        let limits = baseline.map(|time| (time + tolerance).max(always_allowed));
         for (with_agent, extra_allowances) in [
             (default_agent, [Duration::ZERO; 4]),
             (

@@ -11,18 +11,18 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{Arp, Mac, neighbor_solicitation, unicast_solicitation, who_has},
+    frames::{Arp, Mac, broadcast_arp_request, neighbor_solicitation, unicast_solicitation},
     lab::{
         BRIDGE, BRIDGE_MAC, Builder, Daemon, EXTERNAL_INTERFACE, Family, GATEWAY_IPV4,
         GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, Release,
         TCP_RETRY,
     },
     responder::{reply, with_responders},
-    tools::stdout,
+    tools::run_checked,
 };
 use nix::sys::signal::Signal;
 
-use crate::rig::{PING, Rig, STEER, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, STEER, eventually};
 
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 /// MAC used by the simulated firewall and as the sender of stray requests.
@@ -58,7 +58,7 @@ pub fn start_node_with(builder: Builder, NodeSize { udns, pods }: NodeSize) -> R
     // rows.
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
         let entry = format!("neigh replace {node} lladdr {BRIDGE_MAC} dev {EXTERNAL_INTERFACE}");
-        stdout(
+        run_checked(
             rig.lab
                 .external_netns()
                 .command("ip")
@@ -126,14 +126,14 @@ pub fn warm_up_pods(rig: &Rig, networks: &[Network]) {
     let connections_per_pod = 1;
     for gateway in GATEWAYS {
         rig.lab
-            .connect_together(networks, connections_per_pod, gateway, PING)
+            .connect_together(networks, connections_per_pod, gateway, PING_TIMEOUT)
             .unwrap();
     }
 }
 
 #[track_caller]
 pub fn assert_connects_without_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
-    let times = rig.lab.connect_pairs(pairs, PING).unwrap();
+    let times = rig.lab.connect_pairs(pairs, PING_TIMEOUT).unwrap();
     let retried = times
         .iter()
         .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
@@ -162,7 +162,7 @@ fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str)
                 !has_mac(rig, network, host, OTHER_MAC),
                 "{case}: binding for {host} changed on {network:?}"
             );
-            let answer = rig.lab.ping(network, host, PING).unwrap();
+            let answer = rig.lab.ping(network, host, PING_TIMEOUT).unwrap();
             assert!(
                 answer.is_some(),
                 "{case}: {network:?} lost a ping to {host}"
@@ -185,7 +185,7 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
     // A known neighbour is reachable without any help from ovn-controller.
     let signal = |signal| rig.lab.signal_daemon(Daemon::Controller, signal).unwrap();
     signal(Signal::SIGSTOP);
-    let answers = hosts.map(|host| rig.lab.ping(Network(3), host, PING));
+    let answers = hosts.map(|host| rig.lab.ping(Network(3), host, PING_TIMEOUT));
     signal(Signal::SIGCONT);
     assert!(matches!(answers, [Ok(Some(_)), Ok(Some(_))]), "{answers:?}");
 
@@ -275,7 +275,7 @@ enum Delivery {
 /// Sends the node an ARP request or NS claiming that `sender` is at [`OTHER_MAC`].
 fn send_request(rig: &Rig, sender: IpAddr, delivery: Delivery) {
     let frame = match (sender, delivery) {
-        (IpAddr::V4(ip), Delivery::Flooded) => who_has(OTHER_MAC, ip, NODE_IPV4),
+        (IpAddr::V4(ip), Delivery::Flooded) => broadcast_arp_request(OTHER_MAC, ip, NODE_IPV4),
         (IpAddr::V4(ip), Delivery::Unicast) => Arp::request(OTHER_MAC, ip, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),

@@ -2,8 +2,8 @@
 //! before the routers have learnt it.
 //!
 //! The tests stop ovn-controller so that the routers keep the old MAC, and only a redirect can
-//! change where a frame goes. `failovers.expect(moves, network, expected)` announces `moves`,
-//! sends datagrams from the network's pod, and checks that each has the expected destination MAC.
+//! change where a frame goes. They announce a new MAC, send datagrams from a pod, and check the
+//! destination MAC of each.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -13,19 +13,23 @@ use std::{
 use neighsteer::{agent::api::metrics::Samples, ids::Mac, redirect::COOKIE};
 use neighsteer_tests::{
     lab::{
-        BRIDGE, BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
-        MEMBERS, NODE_IPV4, NODE_IPV6, Network, OvnVersion,
+        BOND_MEMBERS, BRIDGE, BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
+        GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion,
     },
-    redirects::{Failovers, REMOTE, flows},
+    redirects::{Failovers, REMOTE, flows as redirect_flows},
 };
 use serde_json::json;
 
 use crate::{
-    rig::{LONG_GRACE, Rig, STEER, eventually},
+    rig::{LONG_MIRROR_GRACE_FLAG, Rig, eventually},
     scenarios::HOSTS,
 };
 
-const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
+const FLAGS: [&str; 3] = [
+    "--enable-network-segmentation",
+    "--disable-udn-arp-ndp-flood",
+    LONG_MIRROR_GRACE_FLAG,
+];
 const POD_NETWORK: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 // Addresses behind the gateway.
@@ -109,7 +113,7 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&FLAGS);
     for network in [Network::DEFAULT, POD_NETWORK] {
         failovers
-            .expect(NO_MOVES, network, &with_mac(&REMOTE, GATEWAY_MAC))
+            .announce_and_check(NO_MOVES, network, &with_mac(&REMOTE, GATEWAY_MAC))
             .unwrap();
     }
 
@@ -123,7 +127,9 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     .concat();
 
     for network in [Network::DEFAULT, POD_NETWORK] {
-        failovers.expect(&moved, network, &expected).unwrap();
+        failovers
+            .announce_and_check(&moved, network, &expected)
+            .unwrap();
     }
 
     // Pin the old MAC on the host, whose own traffic must not be redirected.
@@ -156,9 +162,13 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     wait_for_output(&rig, &["events", "--recent"], &end_event, || {
         failovers.announce(&moved).unwrap()
     });
-    failovers.expect(&moved, POD_NETWORK, &expected).unwrap();
+    failovers
+        .announce_and_check(&moved, POD_NETWORK, &expected)
+        .unwrap();
     failovers.expect_no_flows().unwrap();
-    failovers.expect(NO_MOVES, POD_NETWORK, &expected).unwrap();
+    failovers
+        .announce_and_check(NO_MOVES, POD_NETWORK, &expected)
+        .unwrap();
 }
 
 /// The two lines of a trace that describe the resulting datapath flow.
@@ -185,7 +195,7 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
     let failovers = Failovers::start(&rig.lab, NO_VLAN, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
+        .announce_and_check(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
     failovers.stop_controller().unwrap();
 
@@ -218,7 +228,7 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
 
     let moved = with_mac(&GATEWAYS, MAC_A);
     failovers
-        .expect(&moved, POD_NETWORK, &with_mac(&REMOTE, MAC_A))
+        .announce_and_check(&moved, POD_NETWORK, &with_mac(&REMOTE, MAC_A))
         .unwrap();
     for (before, packet) in baselines {
         let redirected_trace = eventually("a trace through a redirect's flow", || {
@@ -248,7 +258,7 @@ pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnV
 
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(NO_MOVES, POD_NETWORK, &[(REMOTE_IPV4, GATEWAY_MAC)])
+        .announce_and_check(NO_MOVES, POD_NETWORK, &[(REMOTE_IPV4, GATEWAY_MAC)])
         .unwrap();
     failovers.stop_controller().unwrap();
 
@@ -256,10 +266,11 @@ pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnV
     // the agent.
     let moved_gateway = (IpAddr::V4(GATEWAY_IPV4), MAC_A);
     let expect_routed_via = |next_hop_mac| {
-        // The datagrams to the gateway show that the redirect is active before and after.
+        // Send to the gateway before and after the routed datagram, to prove that the redirect was
+        // active at the time.
         let expected = [moved_gateway, (REMOTE_IPV4, next_hop_mac), moved_gateway];
         failovers
-            .expect(&[moved_gateway], POD_NETWORK, &expected)
+            .announce_and_check(&[moved_gateway], POD_NETWORK, &expected)
             .unwrap();
     };
     expect_routed_via(GATEWAY_MAC);
@@ -282,19 +293,19 @@ pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
     let failovers = Failovers::start(&rig.lab, NO_VLAN, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
+        .announce_and_check(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
     failovers.stop_controller().unwrap();
     failovers
-        .expect(
+        .announce_and_check(
             &with_mac(&GATEWAYS, MAC_A),
             POD_NETWORK,
             &with_mac(&REMOTE, MAC_A),
         )
         .unwrap();
-    rig.lab.set_carrier(MEMBERS[0], false).unwrap();
+    rig.lab.set_carrier(BOND_MEMBERS[0], false).unwrap();
     failovers
-        .expect(
+        .announce_and_check(
             &with_mac(&GATEWAYS, MAC_B),
             POD_NETWORK,
             &with_mac(&REMOTE, MAC_B),
@@ -321,8 +332,8 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
         })
         .unwrap();
 
-    // Redirects are limited to three per address per minute, and a stall can consume one, so move
-    // each address only twice.
+    // Redirects are limited to three per address per minute. If the machine stalls, one may expire
+    // and have to start again, so move each address only twice.
     let first = HOST_IPV4;
     let second = OTHER_HOST;
     let third = HOST_IPV6;
@@ -330,13 +341,17 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     let failovers = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
 
     let _agent = rig.steering_agent_with(&FLAGS);
-    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(NO_MOVES, POD_NETWORK, &before)
+        .unwrap();
     failovers.stop_controller().unwrap();
     for moves in [
         [(first, MAC_B), (second, MAC_A), (third, MAC_C)],
         [(first, MAC_C), (second, MAC_B), (third, MAC_B)],
     ] {
-        failovers.expect(&moves, POD_NETWORK, &moves).unwrap();
+        failovers
+            .announce_and_check(&moves, POD_NETWORK, &moves)
+            .unwrap();
     }
 }
 
@@ -345,11 +360,15 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     let before = with_mac(&[HOST_IPV4, OTHER_HOST, IpAddr::V6(GATEWAY_IPV6)], MAC_A);
     let failovers = Failovers::start(&rig.lab, NO_VLAN, &before).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
-    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(NO_MOVES, POD_NETWORK, &before)
+        .unwrap();
     failovers.stop_controller().unwrap();
     let moved = [(HOST_IPV4, MAC_B), (IpAddr::V6(GATEWAY_IPV6), MAC_B)];
     let announce = || failovers.announce(&moved).unwrap();
-    failovers.expect(&moved, POD_NETWORK, &moved).unwrap();
+    failovers
+        .announce_and_check(&moved, POD_NETWORK, &moved)
+        .unwrap();
 
     // Every diagnostic command reports the redirect.
     let text = format!("packets to {HOST_IPV4} go to {MAC_B} instead of {MAC_A}");
@@ -383,7 +402,7 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
             let audit = rig.run(&["audit"]);
             let finding = "\n\nbridge br-ex: 1 finding\n  ovn-controller does not answer";
             let is_only_finding = String::from_utf8_lossy(&audit.stdout).contains(finding)
-                && !flows(&rig.lab).unwrap().is_empty();
+                && !redirect_flows(&rig.lab).unwrap().is_empty();
             if is_only_finding {
                 Ok(())
             } else {
@@ -394,24 +413,30 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
 
     // The redirect still works after ovnkube-node replaces the flows.
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    failovers.expect(&moved, POD_NETWORK, &moved).unwrap();
+    failovers
+        .announce_and_check(&moved, POD_NETWORK, &moved)
+        .unwrap();
 
     run_until_success(&rig, "pause");
     failovers.expect_no_flows().unwrap();
     let end_event = "has ended: the agent does not steer the bridge";
     let announce_nothing = || ();
     wait_for_output(&rig, &["events", "--recent"], end_event, announce_nothing);
-    failovers.expect(&moved, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(&moved, POD_NETWORK, &before)
+        .unwrap();
     run_until_success(&rig, "resume");
 
     // Pause the simulated ovnkube-node, so that it does not delete the dead agent's flows.
     rig.lab.pause_manager().unwrap();
     failovers
-        .expect(&[(OTHER_HOST, MAC_C)], POD_NETWORK, &[(OTHER_HOST, MAC_C)])
+        .announce_and_check(&[(OTHER_HOST, MAC_C)], POD_NETWORK, &[(OTHER_HOST, MAC_C)])
         .unwrap();
     agent.kill().unwrap();
     failovers.expect_no_flows().unwrap();
-    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(NO_MOVES, POD_NETWORK, &before)
+        .unwrap();
 }
 
 pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
@@ -431,11 +456,13 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
         };
         rows > masquerade_row_count as u64
     });
-    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(NO_MOVES, POD_NETWORK, &before)
+        .unwrap();
     failovers.stop_controller().unwrap();
     let moved = with_mac(&[OTHER_HOST, HOST_IPV4], MAC_B);
     failovers
-        .expect(
+        .announce_and_check(
             &moved,
             POD_NETWORK,
             &[(HOST_IPV4, MAC_B), (OTHER_HOST, MAC_A)],
@@ -445,13 +472,15 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     agent.kill().unwrap();
     let cleanup = rig.run(&["cleanup"]);
     assert!(cleanup.status.success(), "{cleanup:?}");
-    assert_eq!(flows(&rig.lab).unwrap(), Vec::<String>::new());
+    assert_eq!(redirect_flows(&rig.lab).unwrap(), Vec::<String>::new());
 
     let _agent = rig.steering_agent_with(&[&FLAGS[..], &["--no-redirect"]].concat());
-    failovers.expect(&moved, POD_NETWORK, &before).unwrap();
+    failovers
+        .announce_and_check(&moved, POD_NETWORK, &before)
+        .unwrap();
     failovers.resume_controller().unwrap();
     failovers
-        .expect(&moved, POD_NETWORK, &[(HOST_IPV4, MAC_B)])
+        .announce_and_check(&moved, POD_NETWORK, &[(HOST_IPV4, MAC_B)])
         .unwrap();
     let redirects = rig.wait_for_status("the status to include `redirects`", |status| {
         status.get("redirects").cloned()

@@ -25,6 +25,8 @@ use crate::{
 };
 
 const UDNS: [u16; 5] = [1, 2, 3, 4, 5];
+const DEFAULT_NETWORK: u16 = 0;
+const ALL_NETWORKS: [u16; 6] = [DEFAULT_NETWORK, 1, 2, 3, 4, 5];
 const MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
 
 pub fn host_ipv4(host: u8) -> Ipv4Addr {
@@ -82,7 +84,10 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, send_reply: impl FnOnce()) {
         "only the source should have a row before the reply"
     );
     send_reply();
-    assert_eq!(rig.wait_for_bindings(ip, &[0, 1, 2, 3, 4, 5]), [&*mac; 6]);
+    assert_eq!(
+        rig.wait_for_bindings_on_networks(ip, &ALL_NETWORKS),
+        [&*mac; 6]
+    );
     assert!(request_count() <= UDNS.len());
     assert_no_on_demand_writes(rig);
 }
@@ -192,14 +197,14 @@ fn ping_together(rig: &Rig, host: IpAddr) {
     });
 }
 
-/// Any lost reply fails this test: each pod sends a single packet, and the agent has no fallback
-/// timer in this mode.
+/// Any lost reply fails this test: each pod sends a single packet, and OVN must learn each row
+/// from a relayed reply.
 pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
     let rig = Rig::new(
         Lab::builder()
             .version(version)
             .udns(5)
-            .pods_on_networks([0, 1, 2, 3, 4, 5]),
+            .pods_on_networks(ALL_NETWORKS),
     );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let new_host = IpAddr::from(host_ipv4(1));
@@ -215,7 +220,7 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
 
     // Flood with replies from a neighbour that the source has already learnt, so that OVN's own
     // meter is not involved.
-    rig.source_learns(&host_ipv4(9).to_string());
+    rig.insert_source_binding(&host_ipv4(9).to_string());
     rig.lab.sync().unwrap();
     let flood = vec![arp_reply(MAC, host_ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
     let stop_flood = AtomicBool::new(false);
@@ -229,7 +234,8 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
             }
         });
         eventually("the meter to drop packet-ins", || {
-            let meter = format!("meter={}", METERS[0]);
+            let [unicast_meter, _] = METERS;
+            let meter = format!("meter={unicast_meter}");
             let stats = rig
                 .lab
                 .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter])
@@ -250,7 +256,7 @@ pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVers
     let rig = Rig::new(
         Lab::builder()
             .version(version)
-            .manager(false)
+            .run_manager(false)
             .udns(2)
             .pods_on_networks([1, 2]),
     );
@@ -290,7 +296,7 @@ pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVers
 
 pub fn deleted_meters_are_restored(version: OvnVersion) {
     let rig = Rig::new(Lab::builder().version(version).udns(1));
-    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--check-interval", "1"]);
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--check-interval", "1"]].concat());
     let ofctl = |command| {
         rig.lab
             .ofctl_on("br-ex", &["-OOpenFlow13", command], &[])
@@ -307,8 +313,8 @@ pub fn deleted_meters_are_restored(version: OvnVersion) {
     });
 }
 
-/// The scan exhausts the meter shared by all routers, which stops the other routers from sending
-/// requests.
+/// One pod scans unused addresses. This exhausts the meter shared by all routers, so the others
+/// cannot send requests. They must still reach a neighbour that the source knows.
 pub fn known_neighbours_stay_reachable_during_scan_by_default(version: OvnVersion) {
     let rig = Rig::new(
         Lab::builder()
@@ -324,9 +330,10 @@ pub fn known_neighbours_stay_reachable_during_scan_by_default(version: OvnVersio
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let lab = &rig.lab;
     thread::scope(|scope| {
-        scope.spawn(move || control_plane::scan_at(lab, packets_per_second, &stopped).unwrap());
+        scope
+            .spawn(move || control_plane::scan_at_rate(lab, packets_per_second, &stopped).unwrap());
         let _stop_on_drop = stop;
-        rig.wait_for_bindings(host, &[0]);
+        rig.wait_for_bindings_on_networks(host, &[DEFAULT_NETWORK]);
         rig.wait_for_lookup("br-ex", "active");
         lab.sync_datapath().unwrap();
         rig.ping(Network(2), host);

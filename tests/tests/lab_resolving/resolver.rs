@@ -24,7 +24,7 @@ use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
     relay::{host_ipv4, host_ipv6},
-    rig::{LockHolder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
+    rig::{LockHolder, PING_TIMEOUT, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
     scenarios::MIRROR_ON_DEMAND,
 };
 
@@ -76,7 +76,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
                 rig.wait_for_lease();
                 let times = rig
                     .lab
-                    .connect_together(&networks, connections_per_network, host, PING)
+                    .connect_together(&networks, connections_per_network, host, PING_TIMEOUT)
                     .unwrap();
                 // On OVN 25.03, each new router sends five gratuitous ARP requests, which can
                 // exhaust OVN's meter even without the agent. Retry if that happened.
@@ -113,6 +113,7 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     );
     let _agent = rig.steering_agent_with(&STEER);
     rig.wait_for_lease();
+    // ovs-vswitchd counts how often a flow table change makes it revalidate its datapath.
     let revalidations = || rig.lab.coverage("rev_flow_table").unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
@@ -260,7 +261,7 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
     assert_resolves();
 
     let mut agent = start_agent();
-    let holder = LockHolder::start(rig, "steal");
+    let holder = LockHolder::steal(rig);
     rig.wait_for_lease_removal();
     assert_resolves();
     drop(holder);
@@ -297,13 +298,13 @@ pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
     let rig = Rig::new(
         Lab::builder()
             .version(version)
-            .manager(false)
+            .run_manager(false)
             .udns(2)
             .pods_on_networks([1, 2]),
     );
     // The pods still need the NAT flows, so install them under a different cookie from
     // ovnkube-node's.
-    let flows = rig.lab.manager_flows(0).unwrap();
+    let flows = rig.lab.manager_flows().unwrap();
     let nat_flows: String = flows
         .lines()
         .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"))
@@ -355,7 +356,7 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
         &[Network(1), Network(2)],
         connections_per_network,
         host,
-        PING,
+        PING_TIMEOUT,
     );
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     let times = times.unwrap();
@@ -555,6 +556,6 @@ pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
     rig.lab
         .send(rig.lab.node_netns(), "br-ex", &reply, Duration::ZERO)
         .unwrap();
-    let macs = rig.wait_for_bindings(address.into(), &[0, 2]);
+    let macs = rig.wait_for_bindings_on_networks(address.into(), &[0, 2]);
     assert_eq!(macs, [BRIDGE_MAC.to_string(), BRIDGE_MAC.to_string()]);
 }

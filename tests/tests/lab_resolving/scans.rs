@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PING, Rig, STEER, TIMEOUT, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, STEER, TIMEOUT, eventually};
 
 /// Packets per second.
 const SLOW_SCAN_RATE: u32 = 200;
@@ -66,6 +66,7 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
             .pods_on_networks([1, 2]),
     );
     let lab = &rig.lab;
+    // The lab started without a policy, so this adds the only one.
     control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
     let before = policy_rows(lab);
 
@@ -89,7 +90,7 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
             });
             let host = Ipv4Addr::new(172, 18, 7, host_number).into();
             lab.add_external_host(host).unwrap();
-            let answer = lab.ping(Network(2), host, PING).unwrap();
+            let answer = lab.ping(Network(2), host, PING_TIMEOUT).unwrap();
             let meters = || lab.ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[]);
             assert!(answer.is_some(), "no reply from {host}: {:?}", meters());
         }
@@ -145,6 +146,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
             .pods_on_networks([1]),
     );
     let lab = &rig.lab;
+    // The lab started without a policy, so this adds the only one.
     control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
     let before = policy_rows(lab);
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
@@ -154,8 +156,8 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     thread::scope(|scope| {
         let (_stop_on_drop, stopped) = channel();
         // Scan slowly. At 10,000 packets per second the lab's switch drops this pod's pings whether
-        // or not there is a row.
-        scope.spawn(move || control_plane::scan_at(lab, SLOW_SCAN_RATE, &stopped).unwrap());
+        // or not its router has a binding for the gateway.
+        scope.spawn(move || control_plane::scan_at_rate(lab, SLOW_SCAN_RATE, &stopped).unwrap());
         rig.wait_until_status("the scanning router to be limited", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
         });
@@ -176,7 +178,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
             });
             lab.sync_datapath().unwrap();
             for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
-                let answer = lab.ping(Network(1), gateway, PING).unwrap();
+                let answer = lab.ping(Network(1), gateway, PING_TIMEOUT).unwrap();
                 assert!(answer.is_some(), "no reply from {gateway}");
             }
         }

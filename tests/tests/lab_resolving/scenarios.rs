@@ -16,13 +16,18 @@ use neighsteer_tests::{
 };
 use nix::sys::signal::Signal;
 
-use crate::rig::{Rig, STEER, eventually};
+use crate::rig::{Rig, eventually};
 pub use crate::{
     corrections::*, known_neighbours::*, redirects::*, relay::*, resolver::*, scans::*, versions::*,
 };
 
 /// Agent flags that copy a binding only to the followers that request the address.
-pub const MIRROR_ON_DEMAND: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
+pub const MIRROR_ON_DEMAND: [&str; 4] = [
+    "--enable-network-segmentation",
+    "--disable-udn-arp-ndp-flood",
+    "--mirror",
+    "asked",
+];
 
 pub const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
@@ -43,12 +48,13 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     }
 
     rig.ping(Network(4), first_host);
-    rig.wait_for_bindings(first_host, &[0, 4]);
+    // Only networks 0 (the source) and 4 get a binding.
+    rig.wait_for_bindings_on_networks(first_host, &[0, 4]);
     // The source has a row for the first host by now.
     rig.ping(Network(2), first_host);
-    rig.wait_for_bindings(first_host, &[0, 2, 4]);
+    rig.wait_for_bindings_on_networks(first_host, &[0, 2, 4]);
     rig.ping(Network(4), second_host);
-    rig.wait_for_bindings(second_host, &[0, 4]);
+    rig.wait_for_bindings_on_networks(second_host, &[0, 4]);
 
     // Each of the three pings caused one request, which the mirror answered with a row.
     let mirror = rig.wait_for_status("the mirror to answer three requests", |status| {
@@ -65,7 +71,7 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     let request_count = &mirror["counters"]["questions"];
     assert_eq!(*request_count, 3, "{mirror}");
 
-    rig.wait_for_bindings(second_host, &[0, 4]);
+    rig.wait_for_bindings_on_networks(second_host, &[0, 4]);
     let state_directory = rig.lab.state_directory().display().to_string();
     let bindings = rig.run(&["bindings", "--state-dir", &state_directory]);
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
@@ -83,12 +89,12 @@ pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
     let gateway = GATEWAY_IPV4.into();
     rig.ping(Network(2), gateway);
     // A next hop is mirrored to all routers.
-    rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
+    rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2, 3]);
     rig.lab
         .send_from_outside(&[arp_announcement(NEW_MAC, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
     eventually("the new MAC on all routers", || {
-        let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
+        let macs = rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2, 3]);
         let all_updated = macs.iter().all(|mac| *mac == NEW_MAC.to_string());
         if all_updated {
             Ok(())

@@ -5,7 +5,17 @@
 //! A history is a list of steps separated by semicolons. `a4` and `a6` name an IPv4 and an IPv6
 //! address, and `h1` names an external host. For example, `move a4 h1; ping a4 0-3` gives the
 //! address to that host, then pings it from networks 0 to 3. [`neighsteer_tests::twins`] defines
-//! the steps.
+//! the steps. The less obvious ones are:
+//!
+//! - `ping a4 1 x2` uses two connections at once, and `talk a4 1 5` keeps pinging for five seconds.
+//! - `share` gives an address another owner. With `balance`, the owners take turns to reply.
+//! - `learn` inserts the MAC bindings of the given networks, and `age` deletes them.
+//! - `crowd` adds so many localnet ports that a broadcast exceeds the resubmit limit.
+//! - `noise 800` adds 800 unrelated broadcast requests per second.
+//! - `churn 10` makes ovnkube replace the flows ten times per second.
+//! - `fabric` adds a switch fabric that answers every request with its own MAC.
+//! - `block4` is a pool of IPv4 addresses that move together.
+//! - `agent expire` waits until a dead agent's steering flows are gone.
 
 use std::time::Duration;
 
@@ -188,7 +198,7 @@ fn assert_cases_pass(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summar
         ovnkube,
         modes: modes.to_vec(),
         jobs: 1,
-        shrink: Duration::ZERO,
+        shrink_timeout: Duration::ZERO,
     };
     let summary = campaign
         .run(cases, |outcome| println!("{outcome}"))
@@ -216,7 +226,7 @@ fn judge_detects_missed_announcement() {
         .iter()
         .map(|difference| difference.kind)
         .collect();
-    assert_eq!(kinds, [Kind::Reach], "{baseline:#?}\n{missed:#?}");
+    assert_eq!(kinds, [Kind::Reachability], "{baseline:#?}\n{missed:#?}");
 }
 
 #[test]
@@ -226,7 +236,7 @@ fn diagnoses_match_ping_results() {
         ovnkube: Release::LATEST,
         modes: Vec::new(),
         jobs: 1,
-        shrink: Duration::ZERO,
+        shrink_timeout: Duration::ZERO,
     };
     let cases = [
         "agent start; move a4 h2; ping a4 1; leave a4 h2; ping a4 1",
@@ -242,13 +252,12 @@ fn diagnoses_match_ping_results() {
     // The callback is empty, because only the final report is checked.
     let report = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
     assert_eq!(report.false_diagnoses, []);
-    // `answers` counts the runs of `why` by exit code.
-    let [passed, failed, _inconclusive] = report.answers;
+    let [passed, failed, _inconclusive] = report.why_runs_by_exit_code;
     assert!(passed >= 2 && failed >= 1, "{report}");
 }
 
-/// Only the node's kernel still has the gateway's old MAC cached, so the last requests that `why`
-/// sends are unanswered.
+/// Only the node's kernel still has the gateway's old MAC cached. `why` probes that MAC and gets no
+/// reply, which must not raise an incident.
 #[test]
 fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
     let history = "agent start; send gateway6 h1 unicast-request; move gateway6 h2; \
@@ -256,7 +265,7 @@ fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
                    age gateway6 0-3; ping gateway6 3; connect gateway6 1 5; ping gateway6 0-3";
     let mut node = Node::start(OvnVersion::newest(), Mode::Observe).unwrap();
     let report = diagnose(&mut node, &history.parse().unwrap()).unwrap();
-    let [passed, failed, inconclusive] = report.answers;
+    let [passed, failed, inconclusive] = report.why_runs_by_exit_code;
     assert_eq!(passed, 2, "{report}");
     assert_eq!(failed + inconclusive, 0, "{report}");
 }

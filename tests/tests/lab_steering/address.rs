@@ -42,7 +42,7 @@ fn mac_mismatch_is_reported_and_steering_continues() {
     let reply = gateway_reply();
     let trace = rig.lab.trace(&rig.lab.uplink(), &reply).unwrap();
     assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
-    assert_eq!(trace.learned, 1, "{}", trace.raw);
+    assert_eq!(trace.routers_that_learn, 1, "{}", trace.raw);
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),
         Some(EXIT_FINDINGS)

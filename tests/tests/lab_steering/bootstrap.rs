@@ -9,7 +9,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PING, Rig, STEER, bridge, eventually},
+    rig::{PING_TIMEOUT, Rig, STEER, bridge, eventually},
     support::{
         start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
         wait_for_unsteered_bridge,
@@ -22,7 +22,7 @@ const WAITING_MESSAGE: &str = "waiting for the flows of ovnkube-node";
 /// Replaces the flows on br-ex once, by starting a simulated ovnkube-node and stopping it again.
 fn replace_flows(rig: &Rig, flows: &str) {
     rig.lab
-        .manager(flows.to_owned(), Duration::from_hours(1))
+        .spawn_manager(flows.to_owned(), Duration::from_hours(1))
         .unwrap()
         .stop()
         .unwrap();
@@ -59,7 +59,12 @@ fn wait_until_blocked_on_ovnkube(rig: &Rig) {
 
 #[test]
 fn agent_waits_for_ovnkube_after_reboot() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([1]));
+    let rig = Rig::new(
+        Lab::builder()
+            .run_manager(false)
+            .udns(2)
+            .pods_on_networks([1]),
+    );
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
@@ -96,7 +101,7 @@ fn agent_waits_for_ovnkube_after_reboot() {
             Err(response)
         }
     });
-    let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
+    let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT);
     assert!(reply.unwrap().is_some());
     let status = rig.status();
     assert_eq!(bridge(&status, "br-ex").unwrap()["failures"], 0, "{status}");
@@ -105,7 +110,7 @@ fn agent_waits_for_ovnkube_after_reboot() {
 #[test]
 fn agent_waits_for_ovnkube_after_vswitchd_restart() {
     let mut rig = unmanaged_rig_with_udns(2);
-    let flows = rig.lab.manager_flows(0).unwrap();
+    let flows = rig.lab.manager_flows().unwrap();
     replace_flows(&rig, &flows);
     let _agent = start_event_driven_agent(&rig);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{AgentProcess, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4},
 };
 
@@ -59,11 +59,11 @@ fn complete_set_steers_with_gate_and_fans_out_without() {
         "unexpected foreign flows: {static_flows:?}"
     );
     assert_eq!(receiver_count(&rig, &gateway_reply()), 1);
-    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    let request = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     assert_eq!(receiver_count(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
-    let steering_gate_off = &STEER[..1];
+    let steering_gate_off = &["--enable-network-segmentation"];
     let _agent = start_with_complete_flows(&rig, steering_gate_off);
     // Three UDNs plus the default network.
     assert_eq!(receiver_count(&rig, &gateway_reply()), 4);
@@ -73,8 +73,12 @@ fn complete_set_steers_with_gate_and_fans_out_without() {
 fn complete_set_is_withdrawn_when_manager_takes_over() {
     let rig = unmanaged_rig_with_udns(2);
     let agent = start_with_complete_flows(&rig, &STEER);
-    let flows = rig.lab.manager_flows(0).unwrap();
-    let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();
+    let min_flow_count = 0;
+    let flows = rig.lab.manager_flows_padded_to(min_flow_count).unwrap();
+    let manager = rig
+        .lab
+        .spawn_manager(flows, Duration::from_millis(500))
+        .unwrap();
     rig.wait_for_bridge("the agent to detect the manager", |bridge| {
         let Some(error) = bridge["last_error"].as_str() else {
             return false;

@@ -6,14 +6,14 @@
 
 use neighsteer_tests::{
     frames::{
-        arp_announcement, neighbor_advertisement, neighbor_solicitation, unsolicited_advertisement,
-        who_has,
+        arp_announcement, broadcast_arp_request, neighbor_advertisement, neighbor_solicitation,
+        unsolicited_advertisement,
     },
     lab::{
         BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6,
         Network, Release, Trace,
     },
-    tools::stdout,
+    tools::run_checked,
 };
 
 use crate::{
@@ -34,7 +34,7 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
 /// Traces each kind of frame from the uplink, first in [`LOCALNET_VLAN`] and then untagged.
 fn traces(lab: &Lab) -> Vec<Trace> {
     let frames = [
-        who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
+        broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
         arp_announcement(GATEWAY_MAC, GATEWAY_IPV4),
         gateway_reply(),
         neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, NODE_IPV6),
@@ -98,7 +98,9 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
     let localnet_ports = 300;
     for vlan in [None, Some(LOCALNET_VLAN.into())] {
         let mut rig = Rig::from_lab(Lab::builder().release(Release::V1_1).start().unwrap());
-        rig.lab.crowd_localnet(localnet_ports, vlan).unwrap();
+        rig.lab
+            .add_localnet_with_ports(localnet_ports, vlan)
+            .unwrap();
         // Make ovn-controller recreate the port so that the source is last in the `NORMAL` flood
         // order.
         let source = Network::DEFAULT.patch_port();
@@ -125,7 +127,7 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
             assert_no_receiver_lost("while the agent was steering");
             agent.terminate(TIMEOUT).unwrap();
             assert_no_receiver_lost("after the agent stopped");
-            stdout(&mut rig.command(&["cleanup"]));
+            run_checked(&mut rig.command(&["cleanup"]));
         }
     }
 }

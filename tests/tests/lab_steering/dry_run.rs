@@ -3,22 +3,22 @@
 use serde_json::Value;
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
+    rig::{FLOW_COUNT, Rig, STEER, TIMEOUT, bridge},
     support::{
-        ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
+        NO_LASTING_FLOWS_FLAG, start_event_driven_agent, start_event_driven_agent_with,
         unmanaged_rig_with_udns, wait_for_steered_udns, wait_for_unsteered_bridge,
     },
 };
 
-/// The number of supporting flows that the agent installs in addition to `FLOWS`:
+/// The number of supporting flows that the agent installs in addition to `FLOW_COUNT`:
 /// - the lease, a flow that expires unless the agent renews it, and the spacer flow renewed with it
 /// - the fallback flows, which deliver ARP/NDP after it expires, and the flows that override them
 /// - the flows that match on the VLAN priority (PCP)
 const SUPPORTING_FLOWS: usize = 14;
 
 /// Returns the dry run's report for br-ex.
-fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
-    let report = rig.json(&[&["agent", "--dry-run"], gates].concat());
+fn dry_run(rig: &Rig, flags: &[&str]) -> Value {
+    let report = rig.json(&[&["agent", "--dry-run"], flags].concat());
     report["bridges"]
         .as_array()
         .unwrap()
@@ -54,7 +54,7 @@ fn dry_run_lists_exactly_the_pending_changes() {
     assert_eq!(
         change_counts(&dry_run(&rig, &STEER)),
         ChangeCounts {
-            add_flows: FLOWS + SUPPORTING_FLOWS,
+            add_flows: FLOW_COUNT + SUPPORTING_FLOWS,
             delete_flows: 0,
             no_flood: 2,
             static_fdb: 1
@@ -67,13 +67,13 @@ fn dry_run_lists_exactly_the_pending_changes() {
         change_counts(&dry_run(&rig, &STEER)),
         ChangeCounts::default()
     );
-    let no_gates = [];
-    let steering_off = dry_run(&rig, &no_gates);
+    let no_flags = [];
+    let steering_off = dry_run(&rig, &no_flags);
     assert_eq!(
         change_counts(&steering_off),
         ChangeCounts {
             add_flows: 0,
-            delete_flows: FLOWS + SUPPORTING_FLOWS,
+            delete_flows: FLOW_COUNT + SUPPORTING_FLOWS,
             no_flood: 2,
             static_fdb: 1
         },
@@ -83,7 +83,7 @@ fn dry_run_lists_exactly_the_pending_changes() {
 
     // Ordinary flows have no lease, so they remain for the next agent to delete.
     agent.terminate(TIMEOUT).unwrap();
-    start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS])
+    start_event_driven_agent_with(&rig, &[NO_LASTING_FLOWS_FLAG])
         .kill()
         .unwrap();
     let _agent = rig.agent(&[]);
@@ -97,7 +97,7 @@ fn dry_run_lists_exactly_the_pending_changes() {
         }
     });
     assert_eq!(applied["flows_added"], 0);
-    assert_eq!(applied["flows_deleted"], FLOWS);
+    assert_eq!(applied["flows_deleted"], FLOW_COUNT);
     assert_eq!(applied["flags_changed"], 2);
     assert_eq!(applied["fdb_changed"], 1);
 }

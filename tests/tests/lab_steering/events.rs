@@ -11,8 +11,8 @@ use neighsteer_tests::{
 use crate::{
     rig::{STEER, bridge, eventually, packets},
     support::{
-        ORDINARY_FLOWS, STEERING_FLOWS, bridge_counter, check_steering, start_event_driven_agent,
-        unmanaged_rig_with_udns, wait_for_steered_udns,
+        NO_LASTING_FLOWS_FLAG, STEERING_FLOWS_PER_PORT, bridge_counter, check_steering,
+        start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
     },
 };
 
@@ -58,7 +58,7 @@ fn flows_track_renumbered_ports() {
     eventually("our flows to use the source's new port number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
-        if to_source.count() >= STEERING_FLOWS && ours.len() == flow_count {
+        if to_source.count() >= STEERING_FLOWS_PER_PORT && ours.len() == flow_count {
             return Ok(());
         }
         Err(format!("{ours:?}"))
@@ -121,7 +121,13 @@ fn secondary_localnet_is_steered_until_removed() {
 #[test]
 fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let rig = unmanaged_rig_with_udns(3);
-    let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY_FLOWS]].concat());
+    let _agent = rig.agent(
+        &[
+            &STEER[..],
+            &["--check-interval", "1", NO_LASTING_FLOWS_FLAG],
+        ]
+        .concat(),
+    );
     rig.wait_until_status("the agent to settle", |status| {
         status["settled"] == true
             && bridge(status, "br-ex")
@@ -203,7 +209,7 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
         let has_fdb_entry = entries
             .lines()
             .any(|line| line.contains(new_mac) && line.contains("static"));
-        let flows_use_new_mac = new_mac_flows >= STEERING_FLOWS && !has_old_mac;
+        let flows_use_new_mac = new_mac_flows >= STEERING_FLOWS_PER_PORT && !has_old_mac;
         if flows_use_new_mac && has_fdb_entry && ours.len() == flow_count {
             return Ok(());
         }

@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use neighsteer_tests::exit_code::EXIT_ERROR;
+
 use crate::{
     rig::{STEER, bridge},
     support::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
@@ -54,7 +56,7 @@ fn second_agent_exits_and_reports_running_pid() {
     let value_index = flags.iter().position(|flag| flag == "--state-dir").unwrap() + 1;
     flags[value_index] = other_state_directory.path().display().to_string();
     let output = command.args(flags).output().unwrap();
-    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert_eq!(output.status.code(), Some(EXIT_ERROR), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);
     let holder = format!("pid {}", agent.pid());
     assert!(
@@ -67,13 +69,13 @@ fn second_agent_exits_and_reports_running_pid() {
 fn complete_set_is_rejected_on_managed_bridge() {
     let rig = unmanaged_rig_with_udns(1);
     let output = rig.run(&[&["agent", "--flows", "complete"], &STEER[..]].concat());
-    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert_eq!(output.status.code(), Some(EXIT_ERROR), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);
     let flows = rig.lab.flows("br-ex").unwrap();
-    let theirs = flows.iter().filter(|flow| flow.contains("0xdeff105"));
+    let ovnkube_flows = flows.iter().filter(|flow| flow.contains("0xdeff105"));
     let expected = format!(
         "br-ex is managed by OVN-Kubernetes ({} flows with cookie 0xdeff105",
-        theirs.count()
+        ovnkube_flows.count()
     );
     assert!(
         stderr.contains(&expected),

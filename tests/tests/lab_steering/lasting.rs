@@ -18,10 +18,10 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
+    rig::{FLOW_COUNT, LONG_MIRROR_GRACE_FLAG, Rig, TIMEOUT, eventually, has_agent_cookie},
     stopping::restart_during_stream,
     support::{
-        COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
+        COOKIE_PREFIX, NO_LASTING_FLOWS_FLAG, bridge_counter, start_event_driven_agent,
         start_event_driven_agent_with, wait_for_steered_udns,
     },
 };
@@ -73,7 +73,7 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
             let vlan = None;
             Failovers::start(lab, vlan, &[(gateway, GATEWAY_MAC)])
         });
-        let agent = start_event_driven_agent_with(&rig, &[LONG_GRACE]);
+        let agent = start_event_driven_agent_with(&rig, &[LONG_MIRROR_GRACE_FLAG]);
         let our_flows = || -> BTreeSet<String> {
             lab.flows(BRIDGE)
                 .unwrap()
@@ -138,7 +138,7 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
                 && bridge["watched"] == true
                 && bridge["flows_added"]
                     .as_u64()
-                    .is_some_and(|count| count >= 2 * FLOWS as u64)
+                    .is_some_and(|count| count >= 2 * FLOW_COUNT as u64)
         });
         assert_eq!(bridge_counter(rig, "flows_lost"), 0);
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");
@@ -168,18 +168,18 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
 /// Also covers an upgrade from 0.2.0, which leaves ordinary flows behind.
 #[test]
 fn startup_converts_between_ordinary_and_lasting_flows() {
-    let rig = Rig::from_lab(Lab::builder().manager(false).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().run_manager(false).start().unwrap());
 
     // Each lasting flow is installed as two flows that match on `vlan_tci`.
     for (flags, expected_status, vlan_flows) in [
-        (&[ORDINARY_FLOWS][..], "off", 0),
-        (&[], "yes", 2 * FLOWS),
-        (&[ORDINARY_FLOWS], "off", 0),
+        (&[NO_LASTING_FLOWS_FLAG][..], "off", 0),
+        (&[], "yes", 2 * FLOW_COUNT),
+        (&[NO_LASTING_FLOWS_FLAG], "off", 0),
     ] {
         let mut agent = start_event_driven_agent_with(&rig, flags);
         wait_for_steered_udns(&rig, &[1, 2, 3]);
         let mut flows = rig.lab.flows(BRIDGE).unwrap();
-        flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
+        flows.retain(|flow| has_agent_cookie(flow) && flow.contains("vlan_tci="));
         assert_eq!(flows.len(), vlan_flows, "{flows:#?}");
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], expected_status);
         assert_eq!(bridge_counter(&rig, "flows_lost"), 0);

@@ -14,12 +14,12 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    rig::{FLOWS, Rig, TIMEOUT, eventually},
+    rig::{FLOW_COUNT, Rig, TIMEOUT, eventually},
     support::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
 };
 
 /// Each IPv4 service address adds two flows.
-const FLOWS_WITH_SERVICE: usize = FLOWS + 2;
+const FLOWS_WITH_SERVICE: usize = FLOW_COUNT + 2;
 
 fn start_rig(release: Release) -> Rig {
     let rig = Rig::from_lab(Lab::builder().release(release).start().unwrap());

@@ -1,5 +1,8 @@
 //! Tests that pausing, stopping, killing or cleaning up the agent leaves the node working as if the
 //! agent had never run.
+//!
+//! A killed agent cannot clear its no-flood flags. Its *fallback flows* stay installed too, so that
+//! the UDN routers still receive broadcasts.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -7,13 +10,13 @@ use neighsteer::plan::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 use neighsteer_tests::{
     frames::{Mac, arp_announcement, unsolicited_advertisement},
     lab::{AgentProcess, BRIDGE, Builder, Daemon, Family, Lab, Network, Release, wait_until},
-    tools::stdout,
+    tools::run_checked,
 };
 
 use crate::{
     rig::{COOKIE, Rig, TIMEOUT, eventually, now_ms},
     support::{
-        ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
+        NO_LASTING_FLOWS_FLAG, start_event_driven_agent, start_event_driven_agent_with,
         wait_for_steered_udns,
     },
 };
@@ -96,7 +99,7 @@ fn wait_for_flows_to_expire(rig: &Rig) {
 fn shut_down(rig: &Rig, agent: &mut AgentProcess, method: &str) {
     match method {
         "pause" => {
-            stdout(&mut rig.query(&["pause"]));
+            run_checked(&mut rig.query(&["pause"]));
         }
         "steer=false" => {
             assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -104,7 +107,7 @@ fn shut_down(rig: &Rig, agent: &mut AgentProcess, method: &str) {
         }
         "cleanup" => {
             assert!(agent.terminate(TIMEOUT).unwrap().success());
-            stdout(&mut rig.command(&["cleanup"]));
+            run_checked(&mut rig.command(&["cleanup"]));
         }
         "stop" => {
             assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -129,7 +132,7 @@ fn check_shutdown_methods(builder: Builder) {
     for method in ["pause", "steer=false", "cleanup", "stop", "kill"] {
         // In the iteration after "pause", this also checks that `cleanup` cleared the paused state.
         let mut agent = rig.steering_agent();
-        stdout(&mut rig.command(&["audit"]));
+        run_checked(&mut rig.command(&["audit"]));
         shut_down(&rig, &mut agent, method);
         if method == "kill" {
             // `doctor` must report fallback flows exactly when the killed agent left state behind.
@@ -144,7 +147,7 @@ fn check_shutdown_methods(builder: Builder) {
         if method == "pause" {
             agent.terminate(TIMEOUT).unwrap();
         }
-        stdout(&mut rig.command(&["cleanup"]));
+        run_checked(&mut rig.command(&["cleanup"]));
         assert_eq!(state(), initial_state, "after {method} and cleanup");
     }
 }
@@ -190,18 +193,18 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
                 if has_fallback == agent_owns_flags {
                     Ok(())
                 } else {
-                    Err(release)
+                    Err(format!("fallback flows exist on {release}: {has_fallback}"))
                 }
             },
         );
-        stdout(&mut rig.query(&["pause"]));
+        run_checked(&mut rig.query(&["pause"]));
         assert_eq!(
             rig.lab.no_flood_ports().unwrap().len(),
             ovnkube_flag_count,
             "{release}"
         );
         assert_udns_work(&rig, "pause");
-        stdout(&mut rig.query(&["resume"]));
+        run_checked(&mut rig.query(&["resume"]));
         wait_for_steered_udns(&rig, &[1, 2]);
     }
 }
@@ -220,24 +223,25 @@ fn unrecorded_flags_are_cleared_unless_only_observing() {
     // An observer and a dry run leave the flags alone, but `cleanup` clears them.
     set_flags();
     run_observer(&rig);
-    stdout(&mut rig.command(&["cleanup", "--dry-run"]));
+    run_checked(&mut rig.command(&["cleanup", "--dry-run"]));
     assert_eq!(no_flood_count(), 2);
-    stdout(&mut rig.command(&["cleanup"]));
+    run_checked(&mut rig.command(&["cleanup"]));
     assert_eq!(no_flood_count(), 0);
 
     // Pausing a steering agent clears them too.
     set_flags();
     let _agent = start_event_driven_agent(&rig);
-    stdout(&mut rig.query(&["pause"]));
+    run_checked(&mut rig.query(&["pause"]));
     assert_eq!(no_flood_count(), 0);
 }
 
 /// Lasting flows, unlike ordinary ones, survive ovnkube-node's `replace-flows`.
 #[test]
 fn no_flood_requires_lasting_flows_on_released_ovnkube() {
-    let rig = start_rig(Lab::builder().release(Release::V1_3).manager(false));
+    let rig = start_rig(Lab::builder().release(Release::V1_3).run_manager(false));
+    // Kill the agent so that its changes stay on the bridge.
     start_event_driven_agent(&rig).kill().unwrap();
-    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let _agent = start_event_driven_agent_with(&rig, &[NO_LASTING_FLOWS_FLAG]);
     let udns_with_no_flood = [];
     wait_for_steered_udns(&rig, &udns_with_no_flood);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
@@ -261,9 +265,10 @@ fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
             .matches("static")
             .count()
     };
+    // Kill the agent so that its changes stay on the bridge.
     start_event_driven_agent(&rig).kill().unwrap();
     assert_eq!(static_entry_count(), 2);
-    stdout(&mut rig.command(&["cleanup"]));
+    run_checked(&mut rig.command(&["cleanup"]));
     assert_eq!(static_entry_count(), 1);
     assert!(rig.lab.has_static_fdb_entry().unwrap());
 }

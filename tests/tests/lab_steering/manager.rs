@@ -9,11 +9,12 @@ use neighsteer_tests::{
 };
 
 use crate::support::{
-    COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
+    COOKIE_PREFIX, NO_LASTING_FLOWS_FLAG, bridge_counter, start_event_driven_agent,
     start_event_driven_agent_with, unmanaged_rig_with_udns, wait_for_steered_udns,
 };
 
 const ROUNDS: u32 = 12;
+const MIN_MANAGER_FLOWS: usize = 130;
 /// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
@@ -28,9 +29,9 @@ fn foreign_flows(lab: &Lab) -> Vec<String> {
 /// flows. Asserts that the agent restores them each time.
 fn assert_flows_are_restored(min_flows: usize) {
     let rig = unmanaged_rig_with_udns(5);
-    let flows = rig.lab.manager_flows(min_flows).unwrap();
+    let flows = rig.lab.manager_flows_padded_to(min_flows).unwrap();
     rig.lab
-        .manager(flows.clone(), NEVER)
+        .spawn_manager(flows.clone(), NEVER)
         .unwrap()
         .stop()
         .unwrap();
@@ -41,11 +42,14 @@ fn assert_flows_are_restored(min_flows: usize) {
         manager_flows_before.len()
     );
 
-    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let _agent = start_event_driven_agent_with(&rig, &[NO_LASTING_FLOWS_FLAG]);
     let flows_per_round = bridge_counter(&rig, "flows_added");
     // A gap is the time between the deletion of one of our flows and its restoration.
     let gaps = GapMonitor::start(&rig.lab, "br-ex").unwrap();
-    let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
+    let manager = rig
+        .lab
+        .spawn_manager(flows, Duration::from_secs(1))
+        .unwrap();
     // Wait for each round separately. Replacing thousands of flows can take seconds on a busy
     // machine.
     for round in 1..=ROUNDS {
@@ -75,8 +79,7 @@ fn assert_flows_are_restored(min_flows: usize) {
 
 #[test]
 fn flows_are_restored_after_every_replacement() {
-    let min_flows = 130;
-    assert_flows_are_restored(min_flows);
+    assert_flows_are_restored(MIN_MANAGER_FLOWS);
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn flows_are_restored_alongside_5000_manager_flows() {
 fn repair_does_not_trigger_reconcile_loop() {
     const ROUNDS: u64 = 5;
     let rig = unmanaged_rig_with_udns(2);
-    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let _agent = start_event_driven_agent_with(&rig, &[NO_LASTING_FLOWS_FLAG]);
     let flow_count = bridge_counter(&rig, "flows");
     // `checks` counts the passes that compare the bridge's flows with the plan.
     let initial_checks = bridge_counter(&rig, "checks");
@@ -183,8 +186,8 @@ fn summarize_trace(trace: &str) -> String {
 #[test]
 fn steering_does_not_affect_other_traffic() {
     let rig = unmanaged_rig_with_udns(2);
-    let flows = rig.lab.manager_flows(130).unwrap();
-    rig.lab.manager(flows, NEVER).unwrap().stop().unwrap();
+    let flows = rig.lab.manager_flows_padded_to(MIN_MANAGER_FLOWS).unwrap();
+    rig.lab.spawn_manager(flows, NEVER).unwrap().stop().unwrap();
     let before = traces(&rig.lab);
     let service = &before[0];
     let egress_ip = &before[5];

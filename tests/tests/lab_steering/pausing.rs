@@ -45,7 +45,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
             Err(count_after)
         }
     });
-    rig.source_learns_next_hop("172.18.7.7");
+    rig.make_source_learn_next_hop("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 
     agent.terminate(TIMEOUT).unwrap();
@@ -68,7 +68,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     assert_eq!(report["paused"], false);
     assert_eq!(report["changed"], true);
     wait_for_steered_udns(&rig, &[1, 2]);
-    rig.wait_for_bindings(next_hop, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(next_hop, &[0, 1, 2]);
     assert_eq!(run_subcommand(&rig, "resume")["changed"], false);
 }
 
@@ -131,7 +131,7 @@ fn pause_clears_flags_on_uplink_bridge() {
 
 #[test]
 fn pause_fails_without_an_agent() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let output = rig.query(&["pause", "--output", "json"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);

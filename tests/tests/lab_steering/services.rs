@@ -11,12 +11,15 @@ use std::{
 
 use neighsteer::{ids::Mac, plan::MAX_SERVICE_ADDRESSES};
 use neighsteer_tests::{
-    frames::{Arp, arp_announcement, hex, neighbor_solicitation, unicast_solicitation, who_has},
+    frames::{
+        Arp, arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,
+        unicast_solicitation,
+    },
     lab::{
         BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
         Trace, UPLINK_PATCH, wait_until,
     },
-    tools::stdout,
+    tools::run_checked,
 };
 use serde_json::json;
 
@@ -48,8 +51,8 @@ fn ovnkube_service_flows(lab: &Lab, network: Network, vlan: Option<u16>) -> Stri
 
 /// Runs ovnkube-node's `replace-flows` once, with `extra_flows` added.
 fn replace_flows(lab: &Lab, extra_flows: &str) {
-    let flows = lab.manager_flows(0).unwrap() + extra_flows;
-    lab.manager(flows, NEVER).unwrap().stop().unwrap();
+    let flows = lab.manager_flows().unwrap() + extra_flows;
+    lab.spawn_manager(flows, NEVER).unwrap().stop().unwrap();
 }
 
 /// Runs the ovs-ofctl `command` on br-ex once for each line of `flows`.
@@ -122,7 +125,7 @@ const UNICAST_ARP: usize = 2;
 /// NS.
 fn requests() -> [Vec<u8>; 4] {
     [
-        who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE_IPV4),
+        broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, SERVICE_IPV4),
         neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, SERVICE_IPV6),
         Arp::request(GATEWAY_MAC, GATEWAY_IPV4, SERVICE_IPV4)
             .frame(BRIDGE_MAC)
@@ -183,7 +186,7 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
     let many_udns =
         std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
     let [cost_with_few, cost_with_many] = [5, many_udns].map(|udns| {
-        let rig = Rig::new(Lab::builder().manager(false).udns(udns));
+        let rig = Rig::new(Lab::builder().run_manager(false).udns(udns));
         // Put the service in a UDN so that its requests are delivered to the source.
         add_untagged_service(&rig.lab, Network(1));
         let before = trace(&rig.lab, &requests()[BROADCAST_ARP]);
@@ -200,7 +203,7 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
         });
         assert_host_answers(&rig.lab, &requests()[FLOODED_REQUESTS]);
         let flows = rig.our_flows();
-        assert!(flows.len() > 3, "{flows:?}");
+        assert!(flows.len() > DUAL_STACK.flows, "{flows:?}");
         (resubmits, flows.len())
     });
     assert_eq!(cost_with_few, cost_with_many);
@@ -251,7 +254,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     assert!(differences.status.success(), "{differences:?}");
 
     for (command, expected) in [("pause", NO_SERVICES), ("resume", DUAL_STACK)] {
-        stdout(&mut rig.query(&[command]));
+        run_checked(&mut rig.query(&[command]));
         wait_for_service_flows(&rig, expected);
     }
     agent.terminate(TIMEOUT).unwrap();
@@ -416,7 +419,10 @@ fn service_request_from_new_mac_updates_bindings() {
     let ipv4 = Ipv4Addr::new(172, 18, 0, 77);
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
     let cases = [
-        (IpAddr::V4(ipv4), who_has(NEW_MAC, ipv4, SERVICE_IPV4)),
+        (
+            IpAddr::V4(ipv4),
+            broadcast_arp_request(NEW_MAC, ipv4, SERVICE_IPV4),
+        ),
         (
             IpAddr::V6(ipv6),
             neighbor_solicitation(NEW_MAC, ipv6, SERVICE_IPV6),

@@ -47,7 +47,7 @@ fn agent_stands_down_while_another_program_steers() {
         status["mirror"] == serde_json::json!({})
     });
     let next_hop = "172.18.7.7".parse().unwrap();
-    rig.source_learns_next_hop("172.18.7.7");
+    rig.make_source_learn_next_hop("172.18.7.7");
     assert_eq!(
         rig.lab.mac_bindings(next_hop).unwrap().len(),
         1,
@@ -61,7 +61,7 @@ fn agent_stands_down_while_another_program_steers() {
         .ofctl_on("br-ex", &["--strict", "del-flows"], &[&delete_filter])
         .unwrap();
     wait_for_steered_udns(&rig, &[1, 2]);
-    rig.wait_for_bindings(next_hop, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(next_hop, &[0, 1, 2]);
     assert_eq!(
         bridge_counter(&rig, "flows_lost"),
         0,

@@ -11,8 +11,8 @@ use std::{
 
 use neighsteer_tests::{
     frames::{
-        Arp, BROADCAST, Mac, arp_announcement, arp_reply, neighbor_advertisement,
-        unsolicited_advertisement, who_has,
+        Arp, BROADCAST, Mac, arp_announcement, arp_reply, broadcast_arp_request,
+        neighbor_advertisement, unsolicited_advertisement,
     },
     lab::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Builder, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
@@ -164,7 +164,7 @@ fn stop_restores_original_fan_out() {
         let frames = [
             arp_announcement(NEW_MAC, GATEWAY_IPV4),
             gateway_reply(),
-            who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
+            broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
         ];
         let before = frames.each_ref().map(copies);
         let [announcement_copies, ..] = before;

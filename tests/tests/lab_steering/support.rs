@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use neighsteer_tests::lab::{AgentProcess, Lab, Network};
 
-use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
+use crate::rig::{FLOW_COUNT, Rig, STEER, bridge, eventually, has_agent_cookie};
 
 /// Steering flows per ingress port: one each for ARP, RA, NS and NA.
-pub const STEERING_FLOWS: usize = 4;
+pub const STEERING_FLOWS_PER_PORT: usize = 4;
 
 /// Prefix shared by all our cookies, including the ones on learnt and fallback flows.
 pub const COOKIE_PREFIX: &str = "cookie=0x6e656967";
@@ -19,7 +19,7 @@ pub fn start_event_driven_agent(rig: &Rig) -> AgentProcess {
 
 /// Makes the agent install ordinary flows, which are not leased and are deleted by every
 /// `replace-flows`.
-pub const ORDINARY_FLOWS: &str = "--no-lasting-flows";
+pub const NO_LASTING_FLOWS_FLAG: &str = "--no-lasting-flows";
 
 pub fn start_event_driven_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
@@ -45,9 +45,9 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
 pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
-        .merged_flows("br-ex")
+        .normalised_flows("br-ex")
         .map_err(|error| error.to_string())?;
-    let ours: Vec<_> = all.iter().filter(|flow| is_planned(flow)).collect();
+    let ours: Vec<_> = all.iter().filter(|flow| has_agent_cookie(flow)).collect();
     let follower_ports: BTreeSet<String> = followers
         .iter()
         .map(|id| Network(*id).patch_port())
@@ -62,8 +62,9 @@ pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Res
         .has_static_fdb_entry()
         .map_err(|error| error.to_string())?;
 
-    // Each additional ingress port adds four steering flows, two shadow flows and two exemptions.
-    let expected_flow_count = FLOWS + 8 * (ingress_ports - 1);
+    // Each additional ingress port adds four steering flows, two flows that override
+    // OVN-Kubernetes' fan-out, and two that keep the port's requests away from the resolver.
+    let expected_flow_count = FLOW_COUNT + 8 * (ingress_ports - 1);
     if ours.len() == expected_flow_count && no_flood == follower_ports && has_fdb_entry {
         return Ok(());
     }
@@ -108,7 +109,7 @@ pub fn wait_for_unsteered_bridge(rig: &Rig) {
 /// Starts a lab without no-flood flags or a running manager (the stand-in for ovnkube-node), so
 /// that any later flag comes from the agent.
 pub fn unmanaged_rig_with_udns(udns: u16) -> Rig {
-    let rig = Rig::new(Lab::builder().manager(false).udns(udns));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(udns));
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

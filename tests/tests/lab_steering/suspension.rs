@@ -88,15 +88,15 @@ fn udns_keep_working_when_agent_loses_southbound_or_lock() {
         wait_until_steering(&rig, &[1, 2]);
 
         // Another OVSDB client steals the lock that the agent needs for mirroring.
-        let holder = LockHolder::start(&rig, "steal");
-        assert_stops_steering(&rig, "holds its lock");
+        let holder = LockHolder::steal(&rig);
+        assert_stops_steering(&rig, "holds the agent's lock");
         assert_udns_work(&rig, "losing the lock");
         // Pausing and resuming must not reinstall the flows while the lock is lost.
         let added = bridge_counter(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
         let resume_output = rig.query(&["resume"]).output().unwrap();
         let text = String::from_utf8_lossy(&resume_output.stdout);
-        assert!(text.contains("holds its lock"), "{text}");
+        assert!(text.contains("holds the agent's lock"), "{text}");
         assert_eq!(bridge_counter(&rig, "flows_added"), added);
         drop(holder);
         wait_until_steering(&rig, &[1, 2]);
@@ -115,7 +115,7 @@ fn hung_southbound_suspends_steering_but_not_shared_lookup() {
     rig.lab
         .signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
-    assert_stops_steering(&rig, "is not completing its transactions");
+    assert_stops_steering(&rig, "is not completing the agent's transactions");
     // This router never resolved the host, so it depends on the shared lookup.
     rig.ping(Network(2), host);
     rig.lab
@@ -174,7 +174,7 @@ fn missing_write_permission_suspends_steering_early() {
     command.env("NEIGHSTEER_OVN_SB", format!("unix:{socket}"));
     let mut agent = rig.lab.start_agent(command).unwrap();
     agent.wait_for_log("suspending steering", DEADLINE).unwrap();
-    assert_stops_steering(&rig, "refuses its writes");
+    assert_stops_steering(&rig, "refuses the agent's writes");
 }
 
 #[test]

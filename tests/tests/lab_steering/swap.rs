@@ -13,7 +13,9 @@ use serde_json::json;
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, packets},
-    support::{STEERING_FLOWS, bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
+    support::{
+        STEERING_FLOWS_PER_PORT, bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns,
+    },
 };
 
 const VLAN: u16 = 117;
@@ -65,7 +67,7 @@ fn wait_for_vlan(rig: &Rig, flow_count: usize, vlan: Option<u16>) {
             None => !flow.contains("dl_vlan"),
         };
         if ours.len() == flow_count
-            && steering.len() == STEERING_FLOWS
+            && steering.len() == STEERING_FLOWS_PER_PORT
             && steering.iter().all(matches_vlan)
         {
             return Ok(());

@@ -10,7 +10,7 @@ use neighsteer::{
     topology::{BridgeGroup, Incumbents, Topology, build},
 };
 use neighsteer_tests::{
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{
         BRIDGE, BRIDGE_MAC, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network,
     },
@@ -158,7 +158,7 @@ async fn applied_plan_steers_replies_only_to_source() {
     let steering_priority = 52;
     assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
     assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
-    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    let request = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     let trace = lab.trace(&lab.uplink(), &request).unwrap();
     assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
 }

@@ -12,8 +12,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned},
-    support::{STEERING_FLOWS, unmanaged_rig_with_udns},
+    rig::{FLOW_COUNT, Rig, STEER, bridge, eventually, has_agent_cookie},
+    support::{STEERING_FLOWS_PER_PORT, unmanaged_rig_with_udns},
 };
 
 fn wait_for_source_name(rig: &Rig) -> String {
@@ -40,15 +40,15 @@ fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let flows = rig
         .lab
-        .merged_flows(UPLINK_BRIDGE)
+        .normalised_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
     let output = format!("output:{ofport},");
     let to_source = flows
         .iter()
-        .filter(|flow| is_planned(flow))
+        .filter(|flow| has_agent_cookie(flow))
         .filter(|flow| flow.contains(&output))
         .count();
-    if to_source >= STEERING_FLOWS {
+    if to_source >= STEERING_FLOWS_PER_PORT {
         Ok(())
     } else {
         Err(format!("{flows:?}"))
@@ -75,7 +75,8 @@ fn source_is_stable_until_its_router_is_removed() {
     rig.wait_until_status(
         "five new flows that output to the new source, and two for its requests",
         |status| {
-            bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["flows_added"] == FLOWS + 7)
+            bridge(status, UPLINK_BRIDGE)
+                .is_some_and(|bridge| bridge["flows_added"] == FLOW_COUNT + 7)
         },
     );
     assert_eq!(wait_for_source_name(&rig), Network(3).gateway_router());
@@ -93,7 +94,7 @@ fn source_is_stable_until_its_router_is_removed() {
     check_steered_to(&rig, Network(3)).unwrap();
     let status = rig.status();
     let steering = bridge(&status, UPLINK_BRIDGE).unwrap();
-    assert_eq!(steering["flows_added"], FLOWS, "{steering}");
+    assert_eq!(steering["flows_added"], FLOW_COUNT, "{steering}");
     assert_eq!(steering["flows_deleted"], 0, "{steering}");
 
     // If OVN deletes the port first, steering is interrupted until the agent receives the database
@@ -110,6 +111,9 @@ fn source_is_stable_until_its_router_is_removed() {
     eventually("our flows to output to the new source", || {
         check_steered_to(&rig, Network(1))
     });
-    assert!(gaps.finish().unwrap().replaced > 0);
+    assert!(
+        gaps.finish().unwrap().replaced > 0,
+        "the agent should have replaced some of its flows"
+    );
     assert_eq!(wait_for_source_name(&rig), Network(1).gateway_router());
 }

@@ -12,7 +12,7 @@ use neighsteer_tests::lab::{
     Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
     labs, wait_until,
 };
-use neighsteer_tests::{frames::who_has, rig::gateway_reply};
+use neighsteer_tests::{frames::broadcast_arp_request, rig::gateway_reply};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -318,7 +318,7 @@ fn secondary_localnet_creates_patch_port() {
 #[test]
 fn switch_restart_clears_flows_flags_and_fdb() {
     let mut lab = Lab::builder()
-        .manager(false)
+        .run_manager(false)
         .udns(1)
         .pods_on_networks([1])
         .start()
@@ -347,7 +347,7 @@ fn only_default_router_and_host_answer_for_node_address() {
     for (flows, expected_replies) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {
         lab.set_flows(flows).unwrap();
         let capture = lab.capture_outside().unwrap();
-        let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+        let request = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
         lab.send_from_outside(&[request], Duration::ZERO).unwrap();
         wait_until(TIMEOUT, "an ARP reply", || match capture.count(is_reply) {
             0 => Err("no reply was captured"),

@@ -85,7 +85,7 @@ fn master_restores_cleared_no_flood_flag() {
 
 #[test]
 fn churn_changes_one_flow_at_a_time_and_restores_bridge() {
-    let lab = Lab::builder().manager(false).start().unwrap();
+    let lab = Lab::builder().run_manager(false).start().unwrap();
     let before = lab.bridge_state().unwrap();
     let original_flows = &before.flows;
     let changes_per_second = 10;
@@ -120,7 +120,8 @@ fn broadcast_exceeds_resubmit_limit_only_on_crowded_vlan() {
     ] {
         let mut lab = Lab::builder().version(version).udns(1).start().unwrap();
         let localnet_ports = 300;
-        lab.crowd_localnet(localnet_ports, crowded_vlan).unwrap();
+        lab.add_localnet_with_ports(localnet_ports, crowded_vlan)
+            .unwrap();
         for (frame, frame_vlan) in [(&untagged, None), (&tagged, Some(200))] {
             let trace = lab.trace(&lab.uplink(), &frame.to_bytes()).unwrap();
             let is_on_crowded_vlan = frame_vlan == crowded_vlan;

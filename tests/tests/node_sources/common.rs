@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use neighsteer::{
     nodes::Inventory,
     ovsdb::Backoff,
-    sources::{self, NodeFeed, SourceConfig, SourceStatus, Timeouts},
+    sources::{self, ApiTimeouts, NodeFeed, SourceConfig, SourceStatus},
 };
 use neighsteer_tests::apiserver::{ApiServer, NODES, UPLINK_STATES};
 use serde_json::{Value, json};
@@ -16,25 +16,19 @@ use tokio::time::{sleep, timeout};
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Returns timeouts with short retry delays, so that tests are quick.
-pub fn timeouts() -> Timeouts {
-    Timeouts {
+pub fn timeouts() -> ApiTimeouts {
+    ApiTimeouts {
         backoff: Backoff {
             first: Duration::from_millis(10),
             longest: Duration::from_millis(200),
         },
-        // The time limit for a response to start.
-        answer: Duration::from_secs(10),
-        // How long a response body may stall.
-        pause: Duration::from_secs(10),
-        // The time limit for a complete list.
-        whole: Duration::from_secs(300),
+        response_start: Duration::from_secs(10),
+        body_stall: Duration::from_secs(10),
+        list_or_credential_plugin: Duration::from_secs(300),
         watch: Duration::from_secs(290),
-        // The retry interval while the server does not serve UplinkStates.
-        absent: Duration::from_millis(50),
-        // How long 429 and 503 responses are tolerated without a warning.
-        busy: Duration::from_secs(60),
-        // The number of objects per page of a list.
-        page: 100,
+        unavailable_kind_retry: Duration::from_millis(50),
+        overload_grace_period: Duration::from_secs(60),
+        page_size: 100,
     }
 }
 
@@ -42,12 +36,12 @@ pub fn start_feed(server: &ApiServer) -> NodeFeed {
     start_feed_with(server, timeouts())
 }
 
-pub fn start_feed_with(server: &ApiServer, timeouts: Timeouts) -> NodeFeed {
+pub fn start_feed_with(server: &ApiServer, timeouts: ApiTimeouts) -> NodeFeed {
     let config = SourceConfig::Kubernetes {
         kubeconfig: Some(server.kubeconfig()),
         context: None,
     };
-    sources::start_with(config, timeouts).unwrap()
+    sources::start_with_timeouts(config, timeouts).unwrap()
 }
 
 /// Builds a realistic Node object, including fields that the agent ignores.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::Timeouts;
+use neighsteer::sources::ApiTimeouts;
 use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, Verb};
 
 use crate::common::{
@@ -126,8 +126,8 @@ async fn unresponsive_server_times_out() {
     let response_timeout = Duration::from_millis(300);
     let mut feed = start_feed_with(
         &server,
-        Timeouts {
-            answer: response_timeout,
+        ApiTimeouts {
+            response_start: response_timeout,
             ..timeouts()
         },
     );
@@ -144,9 +144,8 @@ async fn unresponsive_server_times_out() {
 async fn unfinished_list_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.inject_fault(NODES, Verb::List, Fault::Silence);
-    let timeouts = Timeouts {
-        // The time limit for a complete list.
-        whole: Duration::from_secs(1),
+    let timeouts = ApiTimeouts {
+        list_or_credential_plugin: Duration::from_secs(1),
         ..timeouts()
     };
     let mut feed = start_feed_with(&server, timeouts);
@@ -172,9 +171,8 @@ async fn hanging_credential_plugin_times_out() {
         "users": [{"name": "a", "user": {"exec": exec}}],
     });
     std::fs::write(&path, config.to_string()).unwrap();
-    let timeouts = Timeouts {
-        // The time limit for a complete list also applies to a credential plugin.
-        whole: Duration::from_secs(1),
+    let timeouts = ApiTimeouts {
+        list_or_credential_plugin: Duration::from_secs(1),
         ..timeouts()
     };
     let mut feed = start_feed_with(&server, timeouts);
@@ -191,10 +189,10 @@ async fn hanging_credential_plugin_times_out() {
 async fn dead_watch_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.inject_fault(NODES, Verb::Watch, Fault::SilentWatch);
-    let timeouts = Timeouts {
+    let timeouts = ApiTimeouts {
         watch: Duration::from_secs(1),
-        // A silent watch is closed after `watch` plus `pause`.
-        pause: Duration::from_millis(200),
+        // A silent watch is closed after `watch` plus `body_stall`.
+        body_stall: Duration::from_millis(200),
         ..timeouts()
     };
     let mut feed = start_feed_with(&server, timeouts);
@@ -247,7 +245,7 @@ async fn errors_and_malformed_responses_are_retried() {
         "no JSON",
         "{\"type\":\"ADDED\",\"object\":{\"metadata\":{\"name\":\"x\"}}}",
         "{\"type\":\"NONE\",\"object\":{\"metadata\":{\"resourceVersion\":\"9\"}}}",
-        "{\"type\":\"ERROR\",\"object\":{\"code\":500,\"message\":\"etcd is away\"}}",
+        "{\"type\":\"ERROR\",\"object\":{\"code\":500,\"message\":\"etcd is unavailable\"}}",
         "{\"type\":\"ERROR\",\"object\":{\"code\":410}}",
     ] {
         server.inject_fault(NODES, Verb::Watch, Fault::Body(line.to_owned()));
@@ -322,7 +320,9 @@ async fn untrusted_server_certificate_is_rejected() {
     let error = feed.status().last_error.unwrap();
     assert!(error.contains("certificate"), "{error}");
     assert_eq!(feed.inventory(), None);
-    assert_eq!(count_requests(&server, NODES, "", 200), 0);
+    let any_query = "";
+    let successful_requests = count_requests(&server, NODES, any_query, 200);
+    assert_eq!(successful_requests, 0);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::{SourceEnded, Timeouts};
+use neighsteer::sources::{ApiTimeouts, SourceEnded};
 use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, UPLINK_STATES, Verb};
 use serde_json::json;
 
@@ -79,7 +79,7 @@ async fn irrelevant_change_is_ignored() {
 #[tokio::test]
 async fn watch_resumes_after_timeout_without_relist() {
     let server = server_with_nodes(&["a"]).await;
-    let timeouts = Timeouts {
+    let timeouts = ApiTimeouts {
         watch: Duration::from_secs(1),
         ..timeouts()
     };
@@ -97,7 +97,7 @@ async fn watch_resumes_after_timeout_without_relist() {
 #[tokio::test]
 async fn bookmark_avoids_relist() {
     let server = server_with_nodes(&["a"]).await;
-    let timeouts = Timeouts {
+    let timeouts = ApiTimeouts {
         watch: Duration::from_secs(1),
         ..timeouts()
     };

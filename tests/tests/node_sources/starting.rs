@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::sources::Timeouts;
+use neighsteer::sources::ApiTimeouts;
 use neighsteer_tests::apiserver::{Fault, NODES, Verb};
 use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;
@@ -82,9 +82,9 @@ async fn persistent_failure_logs_one_warning() {
     for status in [503, 429, 500].repeat(4) {
         server.inject_fault(NODES, Verb::List, Fault::Status(status));
     }
-    let timeouts = Timeouts {
+    let timeouts = ApiTimeouts {
         // Warn about 503 and 429 at once, with no grace period.
-        busy: Duration::ZERO,
+        overload_grace_period: Duration::ZERO,
         ..timeouts()
     };
     // A successful list is not enough: the feed has only recovered once a watch succeeds too.

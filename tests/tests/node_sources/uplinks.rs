@@ -9,6 +9,8 @@ use crate::common::{
     wait_until,
 };
 
+const ANY_QUERY: &str = "";
+
 #[tokio::test]
 async fn missing_crd_is_retried() {
     let server = server_with_nodes(&["a"]).await;
@@ -45,14 +47,14 @@ async fn uplinks_are_dropped_after_the_third_404() {
     })
     .await;
     wait_for_watches(&server, 2).await;
-    let before = count_requests(&server, UPLINK_STATES, "", 404);
+    let before = count_requests(&server, UPLINK_STATES, ANY_QUERY, 404);
     server.disable_resource(UPLINK_STATES);
     wait_for_inventory(&mut feed, "no uplink", |inventory| {
         inventory.uplinks.is_empty()
     })
     .await;
     // The watch fails with 404, followed by three list requests.
-    assert!(count_requests(&server, UPLINK_STATES, "", 404) >= before + 3);
+    assert!(count_requests(&server, UPLINK_STATES, ANY_QUERY, 404) >= before + 3);
     wait_for_nodes(&mut feed, &["a"]).await;
 }
 
@@ -85,6 +87,7 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
 
     // Now really remove it, and expire the watches. Every later list is empty.
     server.remove_without_event(UPLINK_STATES, "u");
+    // Advance the resource version, so that the watch is out of date after the compaction.
     server.put(NODES, node("a", "10.0.0.9", MAC));
     server.compact();
     wait_for_inventory(&mut feed, "no uplink", |inventory| {
@@ -104,7 +107,7 @@ async fn forbidden_list_is_treated_as_empty() {
         status.uplink_states.lists >= 2 && status.uplink_states.absent.is_none()
     })
     .await;
-    assert_eq!(count_requests(&server, UPLINK_STATES, "", 403), 1);
+    assert_eq!(count_requests(&server, UPLINK_STATES, ANY_QUERY, 403), 1);
 }
 
 #[tokio::test]

@@ -6,7 +6,9 @@
 
 use std::{fs, path::Path, process::Command};
 
-use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, X, select, variant};
+use neighsteer_tests::performance::{
+    DOCS_DIR, Figure, RUN_FILE, Run, SCENARIOS, X, select, variant,
+};
 
 /// A small benchmark run that exercises every report feature. It uses labels written by an older
 /// version.
@@ -84,7 +86,7 @@ fn every_chart_colour_has_dark_theme_override() {
 #[test]
 fn json_output_includes_ratios_and_round_trips() {
     let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join(DATA);
+    let file = directory.path().join(RUN_FILE);
     fs::write(&file, SMALL_RUN).unwrap();
     let output = bench(&["--output", "json", "--from", file.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "the run has a failure");
@@ -104,7 +106,7 @@ fn failover_uses_reference_baseline_and_appears_in_readme_chart() {
     let mut run = Run::parse(SMALL_RUN).unwrap();
     run.figures = [
         (variant::LEGACY, 900.0),
-        (variant::ASKED, 10.0),
+        (variant::ON_DEMAND, 10.0),
         (variant::REFERENCE, 500.0),
     ]
     .map(|(variant, ms)| Figure::new("failover", variant, 500_u16, "ms", vec![ms]))
@@ -187,21 +189,21 @@ fn unknown_scenario_error_lists_valid_names() {
 #[test]
 fn generated_docs_match_committed_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let data = fs::read_to_string(root.join(FOLDER).join(DATA)).unwrap();
+    let data = fs::read_to_string(root.join(DOCS_DIR).join(RUN_FILE)).unwrap();
     let documents = Run::parse(&data).unwrap().documents().unwrap();
     for (file, text) in &documents {
         let committed = fs::read_to_string(root.join(file)).unwrap_or_default();
         assert!(
             committed == *text,
-            "{file} does not match {FOLDER}/{DATA}: \
-             run `cargo xtask bench --report --docs --from {FOLDER}/{DATA}`, and commit the result"
+            "{file} does not match {DOCS_DIR}/{RUN_FILE}: \
+             run `cargo xtask bench --report --docs --from {DOCS_DIR}/{RUN_FILE}`, and commit the result"
         );
     }
-    for entry in fs::read_dir(root.join(FOLDER)).unwrap() {
+    for entry in fs::read_dir(root.join(DOCS_DIR)).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        let file = format!("{FOLDER}/{name}");
+        let file = format!("{DOCS_DIR}/{name}");
         assert!(
-            name == DATA || documents.contains_key(&file),
+            name == RUN_FILE || documents.contains_key(&file),
             "{file} does not belong to the run: delete it"
         );
     }
@@ -211,8 +213,8 @@ fn generated_docs_match_committed_run() {
 fn every_committed_figure_is_charted() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("..")
-        .join(FOLDER)
-        .join(DATA);
+        .join(DOCS_DIR)
+        .join(RUN_FILE);
     let run: Run = Run::parse(&fs::read_to_string(data).unwrap()).unwrap();
     let charts: Vec<&str> = SCENARIOS
         .iter()
@@ -229,7 +231,7 @@ fn every_committed_figure_is_charted() {
 fn readme_figures_match_committed_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
-    let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
+    let run = Run::parse(&read(&format!("{DOCS_DIR}/{RUN_FILE}"))).unwrap();
     let readme = read("README.md");
     let median = |chart: &str, variant: &str, x: &X| {
         let is_wanted = |figure: &&Figure| {
@@ -239,8 +241,8 @@ fn readme_figures_match_committed_run() {
     };
 
     let network_count = X::Size(500);
-    let with_fan_out = [variant::LEGACY, variant::REFERENCE, variant::DEFAULT];
-    let with_ovn_alone = [variant::OVN_ALONE, variant::REFERENCE, variant::DEFAULT];
+    let failover_columns = [variant::LEGACY, variant::REFERENCE, variant::DEFAULT];
+    let ping_columns = [variant::OVN_ALONE, variant::REFERENCE, variant::DEFAULT];
     let mut missing = Vec::new();
     let mut expect_row = |chart: &str, cells: &[String]| {
         let row = format!("| {} |", cells.join(" | "));
@@ -249,11 +251,12 @@ fn readme_figures_match_committed_run() {
         }
     };
 
-    // The comparison table has a column for each variant.
+    // The comparison table has a column for each variant. A ping chart's name ends with the
+    // background load, so `-nothing` means an idle node.
     for (chart, variants, unit) in [
-        ("failover", &with_fan_out[..], " ms"),
-        ("ping-new-nothing", &with_ovn_alone[..], " ms"),
-        ("ping-together-nothing", &with_ovn_alone[..], " ms"),
+        ("failover", &failover_columns[..], " ms"),
+        ("ping-new-nothing", &ping_columns[..], " ms"),
+        ("ping-together-nothing", &ping_columns[..], " ms"),
         ("lookups", &[variant::DEFAULT][..], ""),
         ("vswitchd-cpu", &[variant::LEGACY][..], " s"),
         ("vswitchd-cpu", &[variant::DEFAULT][..], " s"),
@@ -266,7 +269,7 @@ fn readme_figures_match_committed_run() {
         expect_row(chart, &cells);
     }
 
-    // The table of idle costs has a column for each number of networks.
+    // The table of idle costs (the `rest-*` charts) has a column for each number of networks.
     let sizes = ["50", "500", "50 with services"].map(X::from);
     for (chart, variant, decimals) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),

@@ -61,11 +61,13 @@ fn released_values_take_effect_or_warn() {
         values: String,
         upgrade: bool,
         /// Part of the expected warning. Empty if there must be no warning.
-        warns: String,
+        #[serde(rename = "warns")]
+        expected_warning: String,
         /// Expected fields of the DaemonSet, keyed by JSON pointer.
-        gives: BTreeMap<String, Value>,
+        #[serde(rename = "gives")]
+        expected_fields: BTreeMap<String, Value>,
     }
-    let cases = fixtures::read("accepted-values.yaml").concat();
+    let cases = fixtures::read_from_all_releases("accepted-values.yaml").concat();
     for case in serde_saphyr::from_str::<Vec<Case>>(&cases).unwrap() {
         let values = &case.values;
         let Some(Rendered {
@@ -75,12 +77,15 @@ fn released_values_take_effect_or_warn() {
         else {
             return;
         };
-        if case.warns.is_empty() {
+        if case.expected_warning.is_empty() {
             assert_eq!(warnings, "", "{values}");
         } else {
-            assert!(warnings.contains(&case.warns), "{values}: {warnings}");
+            assert!(
+                warnings.contains(&case.expected_warning),
+                "{values}: {warnings}"
+            );
         }
-        for (field, expected) in &case.gives {
+        for (field, expected) in &case.expected_fields {
             let found = daemon_set.pointer(field).unwrap_or(&Value::Null);
             assert_eq!(found, expected, "{values}: {field}");
         }
@@ -90,14 +95,14 @@ fn released_values_take_effect_or_warn() {
 /// An older release ignored these keys, so existing values files may hold anything under them.
 #[test]
 fn keys_added_since_release_accept_any_type() {
-    let released: Value =
+    let older_release_schema: Value =
         serde_json::from_str(include_str!("5ecc4e67/values.schema.json")).unwrap();
     let known = schema("known-values.json");
     let added_keys = known["properties"]
         .as_object()
         .unwrap()
         .keys()
-        .filter(|key| released["properties"].get(key).is_none());
+        .filter(|key| older_release_schema["properties"].get(key).is_none());
     let samples =
         json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }]);
     for value in samples.as_array().unwrap() {
@@ -115,7 +120,7 @@ fn keys_added_since_release_accept_any_type() {
 fn released_values_still_exist() {
     let read = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
     let current = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
-    for old in fixtures::read("values.yaml") {
+    for old in fixtures::read_from_all_releases("values.yaml") {
         assert_eq!(missing_paths(&read(&old), &current), Vec::<String>::new());
     }
 }
@@ -131,12 +136,13 @@ fn schema_keeps_released_keys_types_and_choices() {
             .iter()
             .any(|suffix| path.ends_with(suffix))
     };
-    for old in fixtures::read("values.schema.json") {
+    for old in fixtures::read_from_all_releases("values.schema.json") {
         let missing_from_known = missing_or_changed_paths(&read(&old), &known, is_type_or_enum);
         let mut missing = missing_or_changed_paths(&read(&old), &enforced, is_type_or_enum);
         // A path is only lost if neither schema has it.
         missing.retain(|key| missing_from_known.contains(key));
-        // Dropping a `const` only allows more values, so it is not a breaking change.
+        // An old schema forced `nameOverride` and `fullnameOverride` to be empty with `const`.
+        // Dropping that rule only allows more values, so it is not a breaking change.
         missing.retain(|key| !key.contains("Override.const"));
         assert_eq!(missing, Vec::<String>::new());
     }

@@ -21,7 +21,7 @@ pub fn recording_dir() -> Option<PathBuf> {
 }
 
 /// Reads fixture `name` from every release that includes it.
-pub fn read(name: &str) -> Vec<String> {
+pub fn read_from_all_releases(name: &str) -> Vec<String> {
     let contents: Vec<String> = fs::read_dir(root())
         .unwrap()
         .map(|entry| entry.unwrap().path().join(name))
@@ -34,7 +34,7 @@ pub fn read(name: &str) -> Vec<String> {
 
 /// Returns the distinct lines in fixture `name` across all releases.
 pub fn lines(name: &str) -> BTreeSet<String> {
-    read(name)
+    read_from_all_releases(name)
         .iter()
         .flat_map(|text| text.lines())
         .map(str::to_owned)

@@ -5,10 +5,15 @@ use std::{fs, net::TcpListener, process::Command};
 
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
-use crate::network::{MockNetwork, NO_ENV, SERVED, plugin};
+use crate::network::{MockNetwork, NO_ENV, TOKEN_ACCEPTED, plugin};
 
 /// The mock network's log if no request was served.
 const NO_REQUESTS: &[&str] = &[];
+/// The mock server's log entry for a request from user `a` with password `b`.
+const BASIC_AUTH: &str = "login a:b";
+const BASIC_AUTH_WITHOUT_PASSWORD: &str = "login a:";
+/// The mock proxy's log entry for a tunnel that was opened without credentials.
+const TUNNEL_WITHOUT_LOGIN: &str = "CONNECT 0.0.0.0 -";
 
 /// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated
 /// certificate.
@@ -31,7 +36,7 @@ fn start_tls_server() -> (MockNetwork, u16) {
 /// Asserts that both the plugin and the agent send the expected requests, print `warning` exactly
 /// once and do not leak secrets, which contain the word "invented" in these tests.
 ///
-/// `expected` is the mock network's log, where [`SERVED`] is a request with the kubeconfig's token.
+/// `expected` is the mock network's log, where [`TOKEN_ACCEPTED`] is a request with the kubeconfig's token.
 #[track_caller]
 fn assert_requests_and_warning(network: &MockNetwork, expected: &[&str], warning: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
@@ -60,7 +65,7 @@ fn kubeconfigs_from_0_1_0_connect_with_warning() {
         // Replace the fixture's port and token with the mock server's.
         let text = text.replace("16443", &port.to_string());
         network.write("config", &text.replace("invented", "invented-token"));
-        assert_requests_and_warning(&network, &[SERVED], warning);
+        assert_requests_and_warning(&network, &[TOKEN_ACCEPTED], warning);
     }
 }
 
@@ -114,14 +119,14 @@ fn conflicting_settings_keep_0_1_0_precedence() {
             &format!("{server}, {cluster_fields}"),
             &format!("{identity}, {user_fields}"),
         );
-        assert_requests_and_warning(&network, &[SERVED], warning);
+        assert_requests_and_warning(&network, &[TOKEN_ACCEPTED], warning);
     }
 
     network.write_config(
         &format!("{server}, {inline_ca}"),
         "username: a, password: b",
     );
-    assert_requests_and_warning(&network, &["login a:b"], "token is ignored");
+    assert_requests_and_warning(&network, &[BASIC_AUTH], "token is ignored");
     network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
     assert_requests_and_warning(&network, NO_REQUESTS, "in quotes");
 }
@@ -131,34 +136,35 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
     let (network, port) = start_tls_server();
     network.write("token", "invented-token");
     network.write("login", r#"{"status": {"token": "invented-token"}}"#);
-    network.write("nothing", r#"{"status": {}}"#);
+    network.write("login-without-token", r#"{"status": {}}"#);
+    // The braces end the first user in the template below, and start a second one.
+    let two_users_with_same_name = "token: invented-token}}, {name: u, user: {token: old";
     for (user, expected, warning) in [
-        // The braces end the first user in the template below, and start a second one.
-        (
-            "token: invented-token}}, {name: u, user: {token: old",
-            &[SERVED][..],
-            "two users",
-        ),
+        (two_users_with_same_name, &[TOKEN_ACCEPTED][..], "two users"),
         (
             "exec: {command: cat, args: [login], interactiveMode: Always}",
-            &[SERVED],
+            &[TOKEN_ACCEPTED],
             "interactiveMode",
         ),
         (
             "exec: {command: cat, args: [login]}, username: a",
-            &[SERVED],
+            &[TOKEN_ACCEPTED],
             "exec is used",
         ),
         (
-            "exec: {command: cat, args: [nothing]}",
+            "exec: {command: cat, args: [login-without-token]}",
             NO_REQUESTS,
             "returned neither a token",
         ),
-        ("username: a, password: ''", &["login a:"], "empty password"),
+        (
+            "username: a, password: ''",
+            &[BASIC_AUTH_WITHOUT_PASSWORD],
+            "empty password",
+        ),
         // 0.1.0 and 0.2.0 disagree on these two cases. We keep the 0.2.0 behaviour.
         (
             "token: old, tokenFile: token",
-            &[SERVED],
+            &[TOKEN_ACCEPTED],
             "remove tokenFile",
         ),
         (
@@ -175,7 +181,7 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
         network.write("config", &text);
         assert_requests_and_warning(&network, expected, warning);
     }
-    network.expect_from_plugin("--user gone --token invented-token", &[SERVED]);
+    network.expect_from_plugin("--user gone --token invented-token", &[TOKEN_ACCEPTED]);
 }
 
 #[test]
@@ -190,15 +196,15 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
         (
             "http",
             network.http_proxy(port),
-            &["CONNECT 0.0.0.0 -", SERVED][..],
+            &[TUNNEL_WITHOUT_LOGIN, TOKEN_ACCEPTED][..],
         ),
-        ("http", network.refusing_proxy(), &[SERVED]),
+        ("http", network.refusing_proxy(), &[TOKEN_ACCEPTED]),
         (
             "http",
             unresponsive_proxy.local_addr().unwrap().port(),
-            &[SERVED],
+            &[TOKEN_ACCEPTED],
         ),
-        ("socks4", port, &[SERVED]),
+        ("socks4", port, &[TOKEN_ACCEPTED]),
     ] {
         let agent = network.agent(&[]);
         let mut pod = Command::new("unshare");
@@ -211,7 +217,7 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
             ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy_port}")),
         ];
         let stderr = network.run(pod, &variables, expected);
-        let bypasses_proxy = expected == [SERVED];
+        let bypasses_proxy = expected == [TOKEN_ACCEPTED];
         if bypasses_proxy {
             assert!(stderr.contains("HTTPS_PROXY"), "{stderr}");
         }

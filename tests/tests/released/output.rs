@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::{
     fixtures,
-    rig::{PING, Rig, STEER, TIMEOUT},
+    rig::{PING_TIMEOUT, Rig, STEER, TIMEOUT},
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -163,7 +163,7 @@ impl<'a> Steps<'a> {
 /// Reads the expected facts of each step from every release's `output.txt`.
 fn read_released_facts() -> BTreeMap<String, Facts> {
     let mut facts = BTreeMap::<String, Facts>::new();
-    let texts = fixtures::read("output.txt");
+    let texts = fixtures::read_from_all_releases("output.txt");
     let mut step = "";
     for line in texts.iter().flat_map(|text| text.lines()) {
         match line.strip_prefix("  ") {
@@ -239,7 +239,7 @@ fn commands_and_routes_keep_released_output() {
     let lab = &rig.lab;
     let manifests = lab.manifests().unwrap();
     let peer = lab.add_peer_node(1).unwrap();
-    manifests.put(&peer).unwrap();
+    manifests.write_peer(&peer).unwrap();
     lab.add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
 
@@ -255,14 +255,15 @@ fn commands_and_routes_keep_released_output() {
         .to_string();
 
     // Target an unrelated address so that the gateway routers do not learn from these requests.
-    let conflicting_requests = [0xa, 0xb]
-        .map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED_IP, UNUSED_IP));
+    let conflicting_requests = [0xa, 0xb].map(|host| {
+        frames::broadcast_arp_request(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED_IP, UNUSED_IP)
+    });
     fs::write(
         lab.directory().join("frame.hex"),
         frames::hex(&conflicting_requests[0]),
     )
     .unwrap();
-    rig.source_learns_next_hop("172.18.7.7");
+    rig.make_source_learn_next_hop("172.18.7.7");
 
     let mut steps = Steps::new(&rig);
     let dry_run = format!(
@@ -302,10 +303,10 @@ fn commands_and_routes_keep_released_output() {
     }
     let mut agent = rig.agent(&flags);
     let all_networks = [0, 1, 2];
-    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &all_networks);
+    rig.wait_for_bindings_on_networks("172.18.7.7".parse().unwrap(), &all_networks);
 
     let ping = || {
-        lab.ping(Network(1), GATEWAY_IPV4.into(), PING)
+        lab.ping(Network(1), GATEWAY_IPV4.into(), PING_TIMEOUT)
             .unwrap()
             .ok_or("no reply")
     };
@@ -325,7 +326,7 @@ fn commands_and_routes_keep_released_output() {
     };
     wait_until(TIMEOUT, "the first record of bindings --watch", has_started).unwrap();
 
-    rig.source_learns_next_hop("172.18.7.8");
+    rig.make_source_learn_next_hop("172.18.7.8");
     // While recording there are no expected facts to wait for, so wait a fixed time.
     let wait_if_recording = || {
         if fixtures::recording_dir().is_some() {

@@ -31,7 +31,7 @@ fn released_state_file_round_trips() {
     }
     let compare_all_values = |_: &str| true;
     // There is one state file per release.
-    for text in &fixtures::read("state.json") {
+    for text in &fixtures::read_from_all_releases("state.json") {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         fs::write(&path, text).unwrap();
@@ -48,11 +48,12 @@ fn released_state_file_round_trips() {
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
             fixtures::missing_or_changed_paths(&released, &written, compare_all_values),
-            [".paused = false"]
+            [".paused = false"],
+            "only the released value of `paused` should have been replaced"
         );
         // We must not write new fields, because an older release would reject them after a
         // rollback.
-        let all_releases: Vec<Value> = fixtures::read("state.json")
+        let all_releases: Vec<Value> = fixtures::read_from_all_releases("state.json")
             .iter()
             .map(|text| serde_json::from_str(text).unwrap())
             .collect();
@@ -145,7 +146,7 @@ fn released_maps_keep_their_layout_and_counters() {
     )];
     let reply_count = || packets(&rig, "arp-reply", "steer-arp");
 
-    for pins in fixtures::read("pins.txt") {
+    for pins in fixtures::read_from_all_releases("pins.txt") {
         let attachment = attach(&rig);
         let before = reply_count();
         rig.lab.send_from_outside(&reply, Duration::ZERO).unwrap();

@@ -10,8 +10,8 @@ use std::{
 
 use neighsteer_tests::{
     lab::{
-        FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, HOST_VLANS, Lab, MEMBERS, NODE_IPV4, Namespace,
-        Network, SECOND_CARD, SECOND_CARD_IPV4, SECOND_CARD_MAC, vlan_host,
+        BOND_MEMBERS, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, HOST_VLANS, Lab, NODE_IPV4, Namespace,
+        Network, SECOND_NIC, SECOND_NIC_IPV4, SECOND_NIC_MAC, vlan_host,
     },
     rig::{Rig, eventually},
     vm,
@@ -50,7 +50,7 @@ fn send_traffic(rig: &Rig) {
     let addresses = HOST_VLANS
         .map(|vlan| vlan_host(vlan, NODE_HOST))
         .into_iter()
-        .chain([NODE_IPV4, SECOND_CARD_IPV4]);
+        .chain([NODE_IPV4, SECOND_NIC_IPV4]);
     let send = || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         for address in addresses {
@@ -95,7 +95,10 @@ fn assert_no_incident(with_steering: bool, duration: Duration) {
     });
     let bond_details = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
 
-    for (failed, other) in [(MEMBERS[0], MEMBERS[1]), (MEMBERS[1], MEMBERS[0])] {
+    for (failed, other) in [
+        (BOND_MEMBERS[0], BOND_MEMBERS[1]),
+        (BOND_MEMBERS[1], BOND_MEMBERS[0]),
+    ] {
         lab.set_linux_bond_carrier(failed, false).unwrap();
         eventually("a failover", || {
             let bond_details = bond_details();
@@ -143,12 +146,11 @@ fn assert_no_incident(with_steering: bool, duration: Duration) {
 /// must raise an incident.
 fn assert_second_nic_is_reported(rig: &Rig) {
     let lab = &rig.lab;
-    let key = format!("net/ipv4/conf/{SECOND_CARD}/arp_ignore");
+    let key = format!("net/ipv4/conf/{SECOND_NIC}/arp_ignore");
     lab.node_netns().sysctl(&key, "0").unwrap();
     // Simulate the second NIC's reply winning the race. The entry is permanent so that later
     // requests from the node cannot correct it.
-    let entry =
-        format!("neigh replace {NODE_IPV4} lladdr {SECOND_CARD_MAC} dev ext0 nud permanent");
+    let entry = format!("neigh replace {NODE_IPV4} lladdr {SECOND_NIC_MAC} dev ext0 nud permanent");
     ip(lab.external_netns(), &entry);
     let open = eventually("an incident", || {
         lab.ping(Network(1), GATEWAY_IPV4.into(), ROUND / 4)
@@ -163,7 +165,7 @@ fn assert_second_nic_is_reported(rig: &Rig) {
             Ok(open)
         }
     });
-    let mentions_nic = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
+    let mentions_nic = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_NIC);
     assert!(open.iter().all(mentions_nic), "{open:?}");
 }
 

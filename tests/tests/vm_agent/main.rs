@@ -31,7 +31,7 @@ fn start_rig() -> Option<Rig> {
     }
     // Disable the simulated ovnkube flow manager, which would delete our flows. These tests read
     // the flows' packet counters even while the agent is down.
-    let builder = Lab::builder().manager(false).kernel_datapath();
+    let builder = Lab::builder().run_manager(false).kernel_datapath();
     Some(Rig::new(builder.udns(3).pods_on_networks([1])))
 }
 

@@ -4,7 +4,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use neighsteer_tests::{
-    lab::{BondOn, FlowSet, MEMBERS, Network, UPLINK_PATCH},
+    lab::{BOND_MEMBERS, BondOn, FlowSet, Network, UPLINK_PATCH},
     rig::{COOKIE, eventually},
 };
 use serde_json::json;
@@ -23,7 +23,7 @@ fn steering_survives_failure_of_either_bond_member() {
     let _agent = start_steering_agent(&rig, &["--mirror=all"]);
     eventually("an eBPF program on each member", || {
         let datapath = status(lab)["datapath"].clone();
-        if (0..MEMBERS.len()).all(|member| datapath[member]["mode"].is_string()) {
+        if (0..BOND_MEMBERS.len()).all(|member| datapath[member]["mode"].is_string()) {
             Ok(())
         } else {
             Err(datapath)
@@ -31,7 +31,7 @@ fn steering_survives_failure_of_either_bond_member() {
     });
 
     // Fail each member in turn, and resolve a new neighbour through the other one.
-    for (member, host_number) in MEMBERS.into_iter().zip(1..) {
+    for (member, host_number) in BOND_MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
         eventually("the agent to see that a member has failed", || {
             let path = status(lab)["groups"][0]["uplink_path"].to_string();

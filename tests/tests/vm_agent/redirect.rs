@@ -28,15 +28,15 @@ fn traffic_is_redirected_before_routers_learn_new_mac() {
     let unmoved_host = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
     let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[unmoved_host]].concat();
     let failovers = Failovers::start(lab, None, &before).unwrap();
-    let _agent = start_steering_agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
+    let _agent = start_steering_agent(&rig, &[neighsteer_tests::rig::LONG_MIRROR_GRACE_FLAG]);
     // Populate the datapath with cached flows for the old MAC.
     failovers
-        .expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
+        .announce_and_check(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
         .unwrap();
 
     failovers.stop_controller().unwrap();
     let expected = [&REMOTE.map(|ip| (ip, NEW_MAC))[..], &[unmoved_host]].concat();
     failovers
-        .expect(&gateways.map(|ip| (ip, NEW_MAC)), Network(1), &expected)
+        .announce_and_check(&gateways.map(|ip| (ip, NEW_MAC)), Network(1), &expected)
         .unwrap();
 }

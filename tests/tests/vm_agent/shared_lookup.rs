@@ -9,7 +9,7 @@ use std::{net::IpAddr, thread, time::Duration};
 use neighsteer_tests::{
     busy,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, TCP_RETRY},
-    rig::{PING, eventually, now_ms},
+    rig::{PING_TIMEOUT, eventually, now_ms},
     vm,
 };
 
@@ -38,23 +38,31 @@ fn known_host_needs_no_retry_and_sustained_use_creates_row() {
     rig.wait_for_lookup(BRIDGE, "active");
     lab.sync_datapath().unwrap();
     for host in hosts {
-        let times = lab.connect_together(&[Network(1)], 20, host, PING).unwrap();
+        let connections_per_pod = 20;
+        let times = lab
+            .connect_together(&[Network(1)], connections_per_pod, host, PING_TIMEOUT)
+            .unwrap();
         let connected_first_try =
             |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
         assert!(times.iter().all(connected_first_try), "{host}: {times:?}");
-        assert_eq!(lab.mac_bindings(host).unwrap().len(), 1, "{host}");
+        assert_eq!(
+            lab.mac_bindings(host).unwrap().len(),
+            1,
+            "only the source should have a row for {host}"
+        );
     }
 
     // These packets match cached datapath flows, so the packet-ins originate in the kernel.
     eventually("the follower's rows", || {
-        lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING)
+        lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING_TIMEOUT)
             .unwrap();
         thread::sleep(Duration::from_millis(500));
-        let rows = hosts.map(|host| lab.mac_bindings(host).unwrap().len());
-        if rows == [2, 2] {
+        let row_counts = hosts.map(|host| lab.mac_bindings(host).unwrap().len());
+        // Each host has one row on the source and one on the follower.
+        if row_counts == [2, 2] {
             Ok(())
         } else {
-            Err(format!("{rows:?}"))
+            Err(format!("{row_counts:?}"))
         }
     });
 }

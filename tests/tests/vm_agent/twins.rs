@@ -27,7 +27,7 @@ fn no_regression_on_kernel_datapath() {
         ovnkube: Release::LATEST,
         modes: vec![Mode::Auto],
         jobs: 1,
-        shrink: Duration::ZERO,
+        shrink_timeout: Duration::ZERO,
     };
     let cases = HISTORIES.map(|text| Case {
         name: text.to_owned(),

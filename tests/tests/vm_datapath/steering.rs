@@ -15,6 +15,7 @@ use crate::bridge::*;
 
 const FOLLOWERS: u16 = 70;
 const FRAMES_PER_CASE: usize = 10;
+const HOST_AND_ROUTER_PORTS: [&str; 2] = [BRIDGE, SINK];
 
 pub const CONFIG: BridgeConfig = BridgeConfig {
     followers: FOLLOWERS,
@@ -71,14 +72,14 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         let steered_before = bridge.steered_frames().await;
         let received_before = bridge.received_frames().await;
         let ebpf_counts_before = ebpf_counts(&bridge);
-        let delivered_before = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
+        let delivered_before = HOST_AND_ROUTER_PORTS.map(KernelBridge::delivered_frames);
         bridge
             .inject_and_keep_flows(&vec![frame; FRAMES_PER_CASE])
             .await;
         if decision != Decision::Flood {
             assert_eq!(
                 output_ports(&mut bridge, decision).await,
-                [BRIDGE, SINK],
+                HOST_AND_ROUTER_PORTS,
                 "{decision}"
             );
         }
@@ -94,7 +95,7 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
             [(SOURCE.to_owned(), frame_count)].into(),
             "{decision}: no router but the source should receive the frames"
         );
-        let delivered_after = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
+        let delivered_after = HOST_AND_ROUTER_PORTS.map(KernelBridge::delivered_frames);
         assert_eq!(
             delivered_after,
             delivered_before.map(|before| before + frame_count),

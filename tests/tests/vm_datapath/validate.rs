@@ -32,7 +32,8 @@ fn solicitation(hop_limit: u8) -> Vec<u8> {
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
 async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
-    let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
+    let no_ovs_settings = [];
+    let Some(mut bridge) = KernelBridge::start(CONFIG, &no_ovs_settings).await else {
         return;
     };
     for hook in [Hook::Tc, Hook::Xdp] {

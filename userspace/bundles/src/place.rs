@@ -24,19 +24,19 @@ pub(crate) fn join(directory: &str, name: &str) -> String {
 }
 
 /// Splits `place` into its parent directory and file name.
-pub(crate) fn split(place: &str) -> (&str, &str) {
+pub(crate) fn split_file_name(place: &str) -> (&str, &str) {
     place.rsplit_once('/').unwrap_or(("", place))
 }
 
 pub(crate) fn file_name(place: &str) -> &str {
-    let (_, name) = split(place);
+    let (_, name) = split_file_name(place);
     name
 }
 
 /// Iterates over the ancestors of `place`, from its parent up to the root (`""`).
 pub(crate) fn ancestors(place: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(place), |inner| {
-        (!inner.is_empty()).then(|| split(inner).0)
+        (!inner.is_empty()).then(|| split_file_name(inner).0)
     })
     .skip(1)
 }

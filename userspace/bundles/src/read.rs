@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    error::Error,
+    error::Error::{self, NoFile as NotRegularFile, Twice as DuplicateEntry},
     input::Input,
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
     place::{ancestors, is_within, join, relative_to},
@@ -152,13 +152,13 @@ impl<'a> BundleUsage<'a> {
             EntryKind::Directory => None,
             EntryKind::LongPath => Some(Error::LongPath),
             EntryKind::ExternalLink | EntryKind::BrokenLink | EntryKind::Other => {
-                Some(Error::NoFile(name.to_owned()))
+                Some(NotRegularFile(name.to_owned()))
             }
             EntryKind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
                 let is_duplicate = !self.name_hashes.insert(fingerprint(name));
                 if is_duplicate {
-                    Some(Error::Twice(name.to_owned()))
+                    Some(DuplicateEntry(name.to_owned()))
                 } else if self.bytes > MAX_UNPACKED_BYTES {
                     Some(Error::LargeBundle)
                 } else {

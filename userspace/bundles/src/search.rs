@@ -19,7 +19,7 @@ use crate::{
     format::{MANIFEST, guess_bundle_directory, is_macos_metadata, is_named_like_bundle},
     input::Input,
     limits::{MAX_BUNDLES, MAX_ENTRIES},
-    place::{ancestors, file_name, is_within, split},
+    place::{ancestors, file_name, is_within, split_file_name},
     walk::{EntryKind, VisitAction, Visitor, walk},
 };
 
@@ -285,6 +285,7 @@ impl Visitor for Searcher<'_> {
 
         match kind {
             EntryKind::File(_) if file_name(entry_path) == MANIFEST => return VisitAction::Read,
+            // Any other file may be an archive.
             EntryKind::File(_) | EntryKind::Directory => return VisitAction::Enter,
             EntryKind::LongPath => self.add_failure(entry_path, Error::LongPath),
             EntryKind::BrokenLink | EntryKind::Other if !is_named_like_bundle(entry_path) => {}
@@ -315,7 +316,7 @@ impl Visitor for Searcher<'_> {
         }
 
         let recording: Recording = serde_json::from_slice(&bytes).unwrap_or_default();
-        let (directory, _) = split(entry_path);
+        let (directory, _) = split_file_name(entry_path);
         let listing: PartList = serde_json::from_slice(&bytes).unwrap_or_default();
         let parts = listing.parts.keys().take(MAX_ENTRIES);
         self.bundles.push(BundleInfo {

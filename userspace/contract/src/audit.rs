@@ -53,6 +53,32 @@ pub struct Verdict<T = Text> {
     pub need: Option<Need<T>>,
 }
 
+impl<T> Verdict<T> {
+    /// Creates a verdict that includes the overall `need`.
+    #[must_use]
+    pub const fn new(
+        limit: Limit,
+        resubmits: Option<usize>,
+        spare_networks: Option<usize>,
+        description: T,
+        need: Need<T>,
+    ) -> Self {
+        Self {
+            limit,
+            resubmits,
+            room: spare_networks,
+            description,
+            need: Some(need),
+        }
+    }
+
+    /// Returns how many more networks fit within the resubmit limit, if that is known.
+    #[must_use]
+    pub const fn spare_networks(&self) -> Option<usize> {
+        self.room
+    }
+}
+
 /// An audit finding. Only the kind is parsed, since the remaining fields vary by kind.
 #[derive(Debug, Deserialize)]
 pub struct Finding {

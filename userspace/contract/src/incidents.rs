@@ -22,6 +22,34 @@ pub struct Incidents<T = Text, I = Incident> {
     pub not_seen: BTreeMap<T, T>,
 }
 
+impl<T, I> Incidents<T, I> {
+    /// Creates a report with no untracked incidents and no detection gaps.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(open: List<I>, resolved: List<I>) -> Self {
+        Self {
+            open,
+            over: resolved,
+            left_out: 0,
+            not_seen: BTreeMap::new(),
+        }
+    }
+
+    /// Resolved incidents, most recent first.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn resolved(&self) -> &List<I> {
+        &self.over
+    }
+
+    /// Returns the open and the resolved incidents.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_open_and_resolved(self) -> (List<I>, List<I>) {
+        (self.open, self.over)
+    }
+}
+
 /// A fault in the external network or on the node, tracked until it clears.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

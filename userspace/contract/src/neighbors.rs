@@ -54,6 +54,15 @@ pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
     pub record: Record,
 }
 
+impl<T, Networks> Neighbor<T, Networks> {
+    /// Networks whose gateway routers are currently resolving the address.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn requesting_networks(&self) -> &Networks {
+        &self.asked_by
+    }
+}
+
 /// A special role that an address plays for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -85,6 +94,22 @@ pub struct Claim<T = Text> {
     pub first_ms: i64,
     /// When the latest frame arrived, in ms since the epoch.
     pub last_ms: i64,
+}
+
+impl<T> Claim<T> {
+    /// Number of ARP requests, NSs and RSs sent.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn requests(&self) -> u64 {
+        self.asked
+    }
+
+    /// Number of requests, replies and announcements sent.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn frames(&self) -> u64 {
+        self.asked + self.answered + self.announced
+    }
 }
 
 /// Evidence collected about a neighbour: its ARP and NDP frames, the routers' bindings, and its

@@ -13,16 +13,26 @@ use crate::{error::DatapathError, read::open};
 pub struct Destination {
     /// All attempts since the last packet from the address.
     pub attempts: Attempts,
-    /// Attempts to services that have answered before. All zero if nothing is outstanding.
+    /// The attempts for which an answer is expected, because the service has answered before. All
+    /// zero if no attempt is unanswered.
     pub expected: ExpectedAnswers,
-    /// Time of the first attempt since the last packet from [`Attempts::answered_by`], in ns since
-    /// boot. `None` if nothing is outstanding, the address has never answered, or that MAC has
-    /// since sent traffic.
+    /// When the MAC that last answered for this address went silent: the time of the first attempt
+    /// after its last packet, in ns since boot. `None` if no attempt is unanswered, the address has
+    /// never answered, or that MAC has sent traffic again.
     pub silent_ns: Option<u64>,
 }
 
+impl Destination {
+    /// When the MAC that last answered for this address stopped answering, in ns since boot.
+    #[must_use]
+    pub const fn unanswered_since_ns(&self) -> Option<u64> {
+        self.silent_ns
+    }
+}
+
 /// Returns the destinations of the TCP SYNs and echo requests sent on `interface`, answered or not.
-/// Each hash slot holds only one address. Always empty with XDP.
+/// The map is indexed by a hash of the address, so if two addresses collide, only one is returned.
+/// The list is always empty with XDP.
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
@@ -34,18 +44,23 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
     let silent_map: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
 
     // Skip stale entries from earlier releases, which hashed IPv6 addresses to different slots.
-    let occupied_slots = (0..).zip(attempts_map.iter()).filter_map(|(index, slot)| {
-        slot.ok()
-            .filter(|slot| slot.last_ns > 0 && abi::attempts_slot(slot.address) == index)
+    let current_entries = (0..).zip(attempts_map.iter()).filter_map(|(slot, entry)| {
+        let attempts = entry.ok()?;
+        let is_used = attempts.last_ns > 0;
+        if !is_used || abi::attempts_slot(attempts.address) != slot {
+            return None;
+        }
+        Some(attempts)
     });
 
-    let destinations = occupied_slots.map(|attempts| {
+    let destinations = current_entries.map(|attempts| {
         let mut destination = Destination {
             attempts,
             expected: ExpectedAnswers::default(),
             silent_ns: None,
         };
-        if attempts.count > 0 {
+        let has_unanswered_attempts = attempts.count > 0;
+        if has_unanswered_attempts {
             let slot = abi::attempts_slot(attempts.address);
             // Programs from earlier releases don't update this map, so the entry may be stale.
             let is_current =
@@ -59,6 +74,7 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
             let silent_since = silent_map
                 .get(&abi::silent_slot(attempts.answered_by), 0)
                 .ok();
+            // The map holds 0 for a MAC that is not silent.
             destination.silent_ns = silent_since.filter(|ns| *ns > 0 && has_ever_answered);
         }
         destination

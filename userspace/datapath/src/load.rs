@@ -89,7 +89,7 @@ pub(crate) fn load(
         }
     }
     for (name, pin) in reused_maps {
-        check_shape(object, name, pin)?;
+        check_map_matches_object(object, name, pin)?;
         loader.map_pin_path(name, pin);
     }
     loader.load(object).map_err(cannot("load the eBPF object"))
@@ -108,7 +108,7 @@ fn check_abi(object: &[u8]) -> Result<(), DatapathError> {
 }
 
 /// Fails unless the map at `pin` has the shape that `object` defines for `name`.
-pub(crate) fn check_shape(
+pub(crate) fn check_map_matches_object(
     object: &[u8],
     name: &'static str,
     pin: &Path,
@@ -117,7 +117,10 @@ pub(crate) fn check_shape(
 }
 
 /// Fails unless the map at `pin` has the shape that the embedded object defines for `name`.
-pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), DatapathError> {
+pub(crate) fn check_map_matches_embedded_object(
+    name: &'static str,
+    pin: &Path,
+) -> Result<(), DatapathError> {
     // Cached because the agent reads its maps every two seconds and parsing takes a millisecond.
     static SHAPES: LazyLock<BTreeMap<String, MapShape>> = LazyLock::new(|| {
         parse(OBJECT)

@@ -21,8 +21,8 @@ use crate::{
     read,
 };
 
-/// The maps shared between bond members. Objects from earlier releases may lack some or all of
-/// them.
+/// The maps shared between bond members. The eBPF programs of earlier releases may lack some or
+/// all of them.
 pub(crate) const MAPS: [&str; 7] = [
     abi::MAC_CHANGES,
     abi::MAC_LOSSES,
@@ -173,8 +173,8 @@ impl MacChangeMaps {
     }
 }
 
-/// Selects the pinned maps that a new uplink program should reuse. See
-/// [`crate::attach::attach_member`] for `bond`.
+/// Selects the pinned maps that a new uplink program should reuse. `object` is its ELF file, and
+/// `bond` lists the members of the interface's bond, if any.
 ///
 /// Unread reports are kept unless a former bond member still shares the ring buffer. `LAST_MACS` is
 /// only ever inherited from the first bond member. Entries left by a previous program may be stale
@@ -209,8 +209,9 @@ pub(crate) fn reusable_maps(
     };
     let pins = Pins::new(bpffs, first_member);
     let candidates: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
-    let is_compatible =
-        |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();
+    let is_compatible = |(name, pin): &(&'static str, PathBuf)| {
+        load::check_map_matches_object(object, name, pin).is_ok()
+    };
     if candidates.iter().all(is_compatible) {
         candidates
     } else {

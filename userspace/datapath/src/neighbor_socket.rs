@@ -25,16 +25,28 @@ const TCI_OFFSET: usize = 16;
 /// The offset of a VLAN tag in a frame.
 const TAG_OFFSET: usize = 12;
 
+// Classic BPF opcodes. A jump gives the number of instructions to skip if equal, and if not equal.
+const LOAD_U16: u16 = 0x28;
+const LOAD_U8: u16 = 0x30;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const RETURN: u16 = 0x06;
+
+const ETHERTYPE_OFFSET: u32 = 12;
+const NEXT_HEADER_OFFSET: u32 = 20;
+const ARP: u32 = 0x0806;
+const IPV6: u32 = 0x86dd;
+const ICMPV6: u32 = 58;
+
 /// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would
 /// push the replies out of the socket's buffer.
 const FILTER: [SockFilter; 7] = [
-    SockFilter::new(0x28, 0, 0, 12),               // ldh: the EtherType
-    SockFilter::new(0x15, 3, 0, 0x0806),           // jeq: ARP, accept
-    SockFilter::new(0x15, 0, 3, 0x86dd),           // jeq: IPv6, or drop
-    SockFilter::new(0x30, 0, 0, 20),               // ldb: the next header
-    SockFilter::new(0x15, 0, 1, 58),               // jeq: ICMPv6, or drop
-    SockFilter::new(0x06, 0, 0, MAX_BYTES as u32), // ret: accept
-    SockFilter::new(0x06, 0, 0, 0),                // ret: drop
+    SockFilter::new(LOAD_U16, 0, 0, ETHERTYPE_OFFSET),
+    SockFilter::new(JUMP_IF_EQUAL, 3, 0, ARP), // Accept if it is ARP.
+    SockFilter::new(JUMP_IF_EQUAL, 0, 3, IPV6), // Drop unless it is IPv6.
+    SockFilter::new(LOAD_U8, 0, 0, NEXT_HEADER_OFFSET),
+    SockFilter::new(JUMP_IF_EQUAL, 0, 1, ICMPV6), // Drop unless it is ICMPv6.
+    SockFilter::new(RETURN, 0, 0, MAX_BYTES as u32), // Accept.
+    SockFilter::new(RETURN, 0, 0, 0),             // Drop.
 ];
 
 /// The `PACKET_AUXDATA` socket option. The kernel strips the VLAN tag before delivering a frame,

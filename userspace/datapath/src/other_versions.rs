@@ -53,7 +53,8 @@ pub(crate) fn reusable_maps(
     pins: &Pins,
     others: &[Pins],
 ) -> Vec<(&'static str, PathBuf)> {
-    let is_compatible = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
+    let is_compatible =
+        |name, pin: &PathBuf| load::check_map_matches_object(object, name, pin).is_ok();
     pins.maps()
         .into_iter()
         .filter_map(|(name, pin)| {

@@ -41,15 +41,15 @@ pub enum PathReport {
 /// Handles to an uplink's reachability maps. There must be only one reader at a time.
 pub struct Paths {
     reports: RingBuf<MapData>,
-    /// A hash table of the tracked paths. Each set is one bucket.
-    sets: Array<MapData, PathSet>,
+    /// A hash table of the tracked paths.
+    buckets: Array<MapData, PathSet>,
     /// A single entry that configures which traffic is tracked.
     scope: Array<MapData, Scope>,
     /// The MAC being probed for each address.
     probed: HashMap<MapData, [u8; 16], u64>,
     /// A local copy of what has been written to `probed`.
     written: BTreeMap<IpAddr, Mac>,
-    /// Seeds the hash that assigns a path to a set.
+    /// Seeds the hash that assigns a path to a bucket.
     seed: u64,
 }
 
@@ -62,7 +62,7 @@ impl Paths {
     pub fn open(interface: &str, bpffs: &Path) -> Result<Self, DatapathError> {
         let mut paths = Self {
             reports: read::open(interface, bpffs, abi::PATH_REPORTS, TryFrom::try_from)?,
-            sets: read::open(interface, bpffs, abi::PATHS, TryFrom::try_from)?,
+            buckets: read::open(interface, bpffs, abi::PATHS, TryFrom::try_from)?,
             scope: read::open(interface, bpffs, abi::PATH_SCOPE, TryFrom::try_from)?,
             probed: read::open(interface, bpffs, abi::PROBED, TryFrom::try_from)?,
             written: BTreeMap::new(),
@@ -130,7 +130,7 @@ impl Paths {
     #[must_use]
     pub fn slot(&self, ip: IpAddr, mac: Mac) -> Option<PathSlot> {
         let key = PathKey::new(self.seed, abi::address(octets(ip)), mac_to_u64(mac));
-        let mut bucket = self.sets.get(&key.set, NO_FLAGS).ok()?;
+        let mut bucket = self.buckets.get(&key.set, NO_FLAGS).ok()?;
         bucket.find(key.id).copied()
     }
 

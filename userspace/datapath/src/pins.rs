@@ -80,7 +80,7 @@ impl Pins {
         .map(|name| (name, self.map(name)))
     }
 
-    /// Returns `true` for maps that objects from earlier releases may lack.
+    /// Returns `true` for maps that eBPF object files from earlier releases may lack.
     pub(crate) fn is_optional(name: &str) -> bool {
         [
             abi::REQUESTS,
@@ -283,7 +283,7 @@ mod tests {
                 let pins = Pins::for_version(bpffs.path(), version, interface);
                 fs::create_dir_all(pins.directory()).unwrap();
                 fs::write(pins.link(TcAttachType::Ingress), "").unwrap();
-                fs::write(pins.directory().join("of-a-later-version"), "").unwrap();
+                fs::write(pins.directory().join("unknown-pin"), "").unwrap();
             }
         }
         let pinned_interfaces = || interfaces_of_every_version(bpffs.path()).unwrap();
@@ -291,7 +291,7 @@ mod tests {
             pinned_interfaces(),
             BTreeSet::from(["eth0.5".into(), "eth1".into()])
         );
-        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
+        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_any_version| true).unwrap();
         assert_eq!(pins.len(), 2);
         for pins in &pins {
             assert!(pins.remove_all().unwrap());
@@ -343,7 +343,7 @@ mod tests {
         assert!(interfaces(bpffs.path()).unwrap().is_empty());
         let all = interfaces_of_every_version(bpffs.path()).unwrap();
         assert_eq!(all, BTreeSet::from(["eth0.5".into()]));
-        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
+        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_any_version| true).unwrap();
         assert_eq!(pins[0].directory(), temporary.directory());
     }
 

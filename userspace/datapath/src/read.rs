@@ -193,6 +193,15 @@ pub struct Sender {
     pub last_answer_ns: u64,
 }
 
+impl Sender {
+    /// Frame counts, as `[requests, unicast replies, announcements]`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn frames_by_role(&self) -> [u64; 3] {
+        [self.asked, self.answered, self.announced]
+    }
+}
+
 /// Lists the senders of valid ARP and NDP frames on an interface, in arbitrary order. The map keeps
 /// the [`abi::NEIGHBOURS_MAX_ENTRIES`] most recently seen, and an eviction during the read can
 /// cause duplicates.
@@ -268,9 +277,8 @@ pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>,
 
 /// The addresses with unanswered TCP SYNs or echo requests. Empty with XDP.
 ///
-/// Each entry is paired with the time at which the MAC in [`abi::Attempts::answered_by`] stopped
-/// responding, or `None` if it has not. This is when we sent the first SYN or echo request after
-/// that MAC's last packet, and is comparable with [`now_ns`].
+/// If the MAC that last answered ([`abi::Attempts::answered_by`]) has stopped responding, the entry
+/// comes with the time of the first attempt since then. It is comparable with [`now_ns`].
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
@@ -280,7 +288,8 @@ pub fn unanswered_attempts(
 ) -> Result<Vec<(abi::Attempts, Option<u64>)>, DatapathError> {
     let attempts: Array<_, abi::Attempts> =
         open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
-    let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
+    let silent_since_by_mac: Array<_, u64> =
+        open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
     let unanswered = attempts
         .iter()
         .flatten()
@@ -289,7 +298,7 @@ pub fn unanswered_attempts(
             // Zero means "none", both as a MAC and as a time.
             let replier_mac = attempts.answered_by;
             let has_replier = replier_mac != [0; 6];
-            let silent_since_ns = silent
+            let silent_since_ns = silent_since_by_mac
                 .get(&abi::silent_slot(replier_mac), NO_FLAGS)
                 .ok()
                 .filter(|ns| *ns > 0 && has_replier);
@@ -361,7 +370,7 @@ pub(crate) fn open<T>(
         let interface = interface.to_owned();
         return Err(DatapathError::NotAttached { interface, path });
     }
-    load::check_own_shape(name, &path)?;
+    load::check_map_matches_embedded_object(name, &path)?;
     MapData::from_pin(path)
         .and_then(Map::from_map_data)
         .and_then(convert)
@@ -402,7 +411,7 @@ pub struct Attachment {
 }
 
 /// The pinned attachments of our ABI version, sorted by interface. Skips a directory that has
-/// neither a program nor a link, or is set aside during a rename.
+/// neither a program nor a link, or has a temporary name during a rename.
 ///
 /// # Errors
 /// If the pins cannot be listed.

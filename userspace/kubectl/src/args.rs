@@ -33,8 +33,8 @@ pub(crate) struct Args {
     /// The output format [default: text]
     #[arg(short, long, global = true, value_name = "FORMAT")]
     pub(crate) output: Option<Format>,
-    /// Read the bundles in this folder or archive; for `check` also a must-gather, a sosreport or
-    /// database files
+    /// Read the bundles in this folder or archive. `check` also reads must-gathers, sosreports
+    /// and database files
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) from: Vec<PathBuf>,
     #[command(flatten)]
@@ -195,8 +195,8 @@ pub(crate) struct Selection {
     /// neighbours, otherwise 1m]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) request_timeout: Option<Duration>,
-    /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes,
-    /// counting at least four rounds]
+    /// The deadline for all nodes [default: --request-timeout times the number of batches, but at
+    /// least four times --request-timeout; --parallel sets the batch size]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -291,7 +291,7 @@ pub(crate) struct ClusterAccess {
 impl ClusterAccess {
     /// Treats empty flag values as unset, like kubectl does. Unset variables in scripts produce
     /// such values.
-    pub(crate) fn unset_empty(&mut self) {
+    pub(crate) fn treat_empty_flags_as_unset(&mut self) {
         self.kubeconfig = self
             .kubeconfig
             .take()

@@ -122,7 +122,7 @@ async fn value_candidates(
         .into_iter()
         .chain(globals.iter().map(String::as_str));
     let mut args = Args::try_parse_from(words).ok()?;
-    args.access.unset_empty();
+    args.access.treat_empty_flags_as_unset();
     let read_kubeconfig = || kubeconfig::read(&args.access).ok();
     let api = || Api::new(&args.access, TIMEOUT).ok();
     let names: Vec<String> = match argument.get_id().as_str() {

@@ -16,22 +16,26 @@ mod line;
 mod merge;
 mod older_agents;
 mod output;
+#[cfg(not(without_released))]
+mod released;
 mod text;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
+#[cfg(not(without_released))]
+pub use released::*;
 
 /// Runs the plugin with the current process's arguments.
 #[must_use]
 pub fn run() -> ExitCode {
-    run_of(None)
+    run_with_commit(None)
 }
 
 /// Like [`run`], but takes the commit the binary was built from.
 #[doc(hidden)]
 #[must_use]
-pub fn run_of(commit: Option<&str>) -> ExitCode {
+pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
     let words: Vec<_> = std::env::args_os()
         .skip(1)
         .map(|word| word.to_string_lossy().into_owned())
@@ -81,6 +85,6 @@ fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     }
     let matches = root.get_matches_from(arguments);
     let mut args = args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    args.access.unset_empty();
+    args.access.treat_empty_flags_as_unset();
     args
 }

@@ -31,7 +31,7 @@ pub enum ExtraAction {
     ///
     /// This is encoded as a `learn` with `delete_learned`. It must never execute, so put
     /// [`Exit`](Self::Exit) before it.
-    Owns(u8, Cookie),
+    OwnsFlows(u8, Cookie),
 }
 
 impl ExtraAction {
@@ -66,7 +66,7 @@ impl ExtraAction {
         if let Some(owned) = between("learn(table=", ")") {
             let (table, cookie) = owned.split_once(",delete_learned,cookie=0x")?;
             let cookie = Cookie(u64::from_str_radix(cookie, 16).ok()?);
-            return Some(Self::Owns(table.parse().ok()?, cookie));
+            return Some(Self::OwnsFlows(table.parse().ok()?, cookie));
         }
         [Self::All, Self::Exit, Self::PushVlan]
             .into_iter()
@@ -85,7 +85,7 @@ impl fmt::Display for ExtraAction {
             Self::CloneResubmits([first, second]) => {
                 write!(f, "clone(resubmit(,{first}),resubmit(,{second}))")
             }
-            Self::Owns(table, cookie) => {
+            Self::OwnsFlows(table, cookie) => {
                 write!(f, "learn(table={table},delete_learned,cookie={cookie})")
             }
         }
@@ -110,7 +110,7 @@ mod tests {
             ExtraAction::PushVlan,
             ExtraAction::SetVlanVid(0x1fff),
             ExtraAction::CloneResubmits([0, 254]),
-            ExtraAction::Owns(0, Cookie(7)),
+            ExtraAction::OwnsFlows(0, Cookie(7)),
         ] {
             assert_eq!(ExtraAction::from_action(&extra.into()), Some(extra));
         }

@@ -46,7 +46,7 @@ impl Tci {
 
     /// Returns the two matches that together cover all frames on `vlan`, or all frames if `vlan` is
     /// `None`.
-    pub(crate) fn halves(vlan: Option<u16>) -> Vec<Self> {
+    pub(crate) fn split_by_pcp_bit(vlan: Option<u16>) -> Vec<Self> {
         let (value, mask) = match vlan {
             Some(vlan) => (TAG_PRESENT | vlan, VID_AND_PRESENT),
             None => (0, 0),
@@ -66,7 +66,7 @@ impl Tci {
                 mask: PCP,
             }];
         }
-        Self::halves(flow.matches.dl_vlan)
+        Self::split_by_pcp_bit(flow.matches.dl_vlan)
     }
 }
 

@@ -41,8 +41,8 @@ pub enum PipelineAction {
     /// Skips all remaining actions; see [`ExtraAction::Exit`](crate::ExtraAction::Exit).
     Exit,
     /// Deletes the flows with this table and cookie once no flow has this action; see
-    /// [`ExtraAction::Owns`](crate::ExtraAction::Owns).
-    Owns(u8, Cookie),
+    /// [`ExtraAction::OwnsFlows`](crate::ExtraAction::OwnsFlows).
+    OwnsFlows(u8, Cookie),
 }
 
 /// A flow on the integration bridge.

@@ -149,9 +149,10 @@ impl RewriteTable {
             return vec![None];
         }
         match (flow.action, flow.matches.dl_vlan) {
-            // Without a VLAN, a `Once` flow only matches untagged frames, so one half is enough.
+            // Without a VLAN, a `Once` flow only matches untagged frames, so one match is enough.
             (Rewrite::Once(_), None) => vec![Some(Tci::UNTAGGED)],
-            (_, vlan) => Tci::halves(vlan).into_iter().map(Some).collect(),
+            // Any other lasting flow is written twice, with matches that together cover its frames.
+            (_, vlan) => Tci::split_by_pcp_bit(vlan).into_iter().map(Some).collect(),
         }
     }
 

@@ -2,7 +2,7 @@
 //! meters, and to send packet-outs.
 //!
 //! A "lasting" flow is installed as two halves, so that it survives ovnkube-node's periodic
-//! `replace-flows`; see [`crate::lasting`].
+//! `replace-flows`; see [`crate::lasting`]. The halves differ in one bit of the VLAN priority.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,8 +58,8 @@ impl Switch {
     }
 
     /// Sets the idle timeout for lasting flows in seconds, with 0 meaning no timeout. A flow with
-    /// an idle timeout is only installed for frames without a VLAN priority, since its other half
-    /// would expire.
+    /// an idle timeout is only installed for frames without a VLAN priority, because the half for
+    /// the remaining frames would stay idle and expire.
     #[doc(hidden)]
     #[must_use]
     pub fn with_idle_timeout(mut self, idle_timeout: fn(&Flow) -> u16) -> Self {

@@ -145,7 +145,7 @@ impl<'a> Session<'a> {
                     let after = next_deadline.map_or(Duration::ZERO, |deadline| deadline.timeout);
                     return Err(SessionError::Unanswered { after });
                 }
-                () = self.shared.wait_for_wanted_change() => self.reconcile()?,
+                () = self.shared.wait_until_wanted_state_changes() => self.reconcile()?,
             }
         }
     }

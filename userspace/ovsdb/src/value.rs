@@ -252,7 +252,7 @@ impl Row {
         if columns.len() != values.len() {
             return Err(RowError::new(
                 &columns.join(","),
-                "as many values as columns",
+                "paired with exactly one value per column name",
             ));
         }
         Ok(Self::from_shared(columns, values.into()))

@@ -19,7 +19,7 @@ use feed::spawn_feed;
 pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
 use files::ManifestSource;
 use kubernetes::access::ClientFactory;
-pub use kubernetes::{NodeEvent, Reporter, Timeouts};
+pub use kubernetes::{ApiTimeouts, NodeEvent, Reporter};
 use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
 #[cfg(not(without_released))]
@@ -49,14 +49,18 @@ pub enum SourceConfig {
 /// # Errors
 /// Fails if the configuration is invalid. A missing manifest file or directory is not an error.
 pub fn start(config: SourceConfig) -> Result<NodeFeed, SourceError> {
-    start_with(config, Timeouts::default())
+    start_with_timeouts(config, ApiTimeouts::default())
 }
 
 /// Like [`start`], but with custom API server timeouts.
 ///
 /// # Errors
 /// See [`start`].
-pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, SourceError> {
+#[doc(hidden)]
+pub fn start_with_timeouts(
+    config: SourceConfig,
+    timeouts: ApiTimeouts,
+) -> Result<NodeFeed, SourceError> {
     match config {
         SourceConfig::Files(path) => Ok(ManifestSource::new(path)?.watch()),
         SourceConfig::Kubernetes {

@@ -83,7 +83,7 @@ fn command() -> Result<Command, Vec<String>> {
     if errors.is_empty() {
         let mut command = host_command();
         if let Some(missing) = &missing_privilege {
-            command.env(privileges::VARIABLE, missing.name());
+            command.env(privileges::MISSING_PRIVILEGES_ENV, missing.name());
         }
         Ok(command)
     } else {

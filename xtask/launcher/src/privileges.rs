@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
 
 /// Environment variable used to pass the missing privileges to xtask.
-pub(crate) const VARIABLE: &str = "XTASK_MISSING_PRIVILEGES";
+pub(crate) const MISSING_PRIVILEGES_ENV: &str = "XTASK_MISSING_PRIVILEGES";
 
 /// A hint that lists commands which need no privileges.
 pub(crate) const UNPRIVILEGED_HINT: &str = "\

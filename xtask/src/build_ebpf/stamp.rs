@@ -10,7 +10,7 @@ use std::{
 use crate::{exec, files};
 
 /// The stamp's header.
-const HEADER: &str = "# Written by `cargo xtask build-ebpf`: what made the objects beside this file, and the\n\
+const HEADER: &str = "# Written by `cargo xtask build-ebpf`: the compilers and flags for these objects, and the\n\
                     # SHA-256 of all sources and of the objects.\n";
 const COMPILERS_PREFIX: &str = "compilers: ";
 const FLAGS_PREFIX: &str = "flags: ";

@@ -48,7 +48,7 @@ pub(super) fn works_as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow
     }
 
     let render = |values| helm.render(&umbrella, &[Values::Json(values)]);
-    let manifest = render(json!({ "global": { "of-the-parent": 1 }, "neighsteer": {
+    let manifest = render(json!({ "global": { "umbrella-only": 1 }, "neighsteer": {
         "enabled": true, "steer": true, "image": { "tag": "7" },
     } }))?;
     ensure!(
@@ -98,7 +98,7 @@ pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Resul
         shared(json!({ "localPort": 0 })),
         shared(json!({ "hostPaths": { "ovn": "run/ovn" } })),
         shared(json!({ "hostPaths": { "ovs": "/run/openvswitch" } })),
-        shared(json!({ "namespace": "Not one" })),
+        shared(json!({ "namespace": "Invalid Name" })),
         shared(json!({ "metricsFrom": ["banana"] })),
         shared(json!({ "settings": { "mirrror": "all" } })),
         shared(json!({ "settings": { "node-bindings": "all" } })),

@@ -116,6 +116,7 @@ impl Chart<'_> {
                 "spec/securityContext/seccompProfile/type",
                 json!("RuntimeDefault"),
             ),
+            // The user's volume follows the chart's own four.
             ("spec/volumes/4/name", json!("tls")),
             (
                 "spec/tolerations",
@@ -146,6 +147,7 @@ impl Chart<'_> {
             ),
             ("livenessProbe/periodSeconds", json!(7)),
             ("readinessProbe/httpGet", Value::Null),
+            // The user's mount follows the chart's own five.
             ("volumeMounts/5/mountPath", json!("/tls")),
         ];
         self.expect_fields(&values, CONTAINER, &container)?;
@@ -357,6 +359,7 @@ impl Chart<'_> {
                     expected.readiness_delay,
                 ),
                 ("updateStrategy/rollingUpdate", expected.rolling_update),
+                // If present, this is the second environment variable.
                 (
                     "template/spec/containers/0/env/1/name",
                     expected.lock_variable,

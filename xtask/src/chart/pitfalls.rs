@@ -75,11 +75,11 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
 fn ignored_values_are_reported(chart: &Chart) -> anyhow::Result<()> {
     let misspelt = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
     expect_warning(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
-    let node_section =
+    let subchart_values =
         json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
-    chart.expect_fields(&node_section, "/spec/template/spec", &secret)?;
-    expect_no_warning(chart, &node_section)?;
+    chart.expect_fields(&subchart_values, "/spec/template/spec", &secret)?;
+    expect_no_warning(chart, &subchart_values)?;
 
     let null_values = json!({ "settings": { "nodes": null }, "hostPaths": null });
     expect_no_warning(chart, &json!({ "global": { "neighsteer": null_values } }))?;
@@ -105,12 +105,14 @@ fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
     }
 
     // A request in the `neighsteer-node` section does not raise the limit.
-    let node_section = json!({ "neighsteer-node": request(json!("1Gi")) });
-    expect_warning(chart, &node_section, "above its limit of 512Mi")?;
+    let subchart_values = json!({ "neighsteer-node": request(json!("1Gi")) });
+    expect_warning(chart, &subchart_values, "above its limit of 512Mi")?;
     let low_limit = json!({ "resources": { "limits": { "cpu": "5m" } } });
     expect_warning(chart, &low_limit, "above its limit of 5m")
 }
 
+/// The agent runs without AppArmor and seccomp profiles, and with SELinux's privileged container
+/// type, `spc_t`. Setting a profile must warn, and setting an SELinux level must keep that type.
 fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
     for context in ["podSecurityContext", "securityContext"] {
         for profile in ["appArmorProfile", "seccompProfile"] {

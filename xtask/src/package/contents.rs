@@ -15,12 +15,12 @@ pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
 /// Debian maintainer scripts.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Stages the package contents under `root`. `agent` is the binary to ship. `host_agent` is a
+/// Stages the package contents under `root`. `agent` is the binary to ship. `native_agent` is a
 /// native build, which is run to generate the man pages.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
-    host_agent: &Path,
+    native_agent: &Path,
     root: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
@@ -42,7 +42,7 @@ pub(super) fn write(
     )?;
     let drop_in = read_deploy_file("openvswitch-user.conf")?;
     write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
-    write_manual(host_agent, root)?;
+    write_manual(native_agent, root)?;
     write_documents(workspace, root, crates)?;
 
     let control = read_deploy_file("debian/control")?
@@ -79,10 +79,10 @@ pub(super) fn write_documents(
 }
 
 /// Generates the man pages and installs completions where each shell expects them.
-fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
+fn write_manual(native_agent: &Path, root: &Path) -> anyhow::Result<()> {
     let pages = root.join("usr/share/man/man1");
     files::create_dir(&pages)?;
-    exec::capture(Command::new(host_agent).arg("manual").arg(&pages))?;
+    exec::capture(Command::new(native_agent).arg("manual").arg(&pages))?;
     for (shell, destination) in [
         ("bash", "usr/share/bash-completion/completions/neighsteer"),
         (

@@ -43,7 +43,7 @@ pub(super) fn run(
     files::copy(artifacts.rpm, &packages.join("new.rpm"))?;
     files::copy(artifacts.image, &packages.join("new.oci.tar"))?;
 
-    let older_deb = packages.join("former.deb");
+    let older_deb = packages.join("older.deb");
     match previous_deb {
         Some(previous_deb) => files::copy(previous_deb, &older_deb)?,
         None => repack_as_older(unpacked_deb, &dir.join("former"), &older_deb)?,

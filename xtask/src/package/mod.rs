@@ -49,8 +49,8 @@ pub(crate) struct Args {
     /// Put this build of the agent into the image, for amd64 or arm64
     #[arg(long, value_name = "FILE", requires = "image", conflicts_with_all = ["arm64", "profile"])]
     agent: Option<PathBuf>,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its
-    /// programs from FOLDER. Repeatable
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. With FOLDER, use
+    /// the prebuilt binaries in that folder instead. This option can be repeated
     #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
 }
@@ -76,22 +76,22 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
 
     let with_lab = args.install.is_some();
-    let host_agent = match &prebuilt {
+    let native_agent = match &prebuilt {
         // A native build is only needed to generate man pages, which the image doesn't include.
         Some(agent) if args.image => agent.binary.clone(),
         _ => build(workspace, &args.profile, with_lab)?,
     };
     let agent = match prebuilt {
         Some(agent) => agent,
-        None => Agent::from_path(host_agent.clone())?,
+        None => Agent::from_path(native_agent.clone())?,
     };
-    let packages = pack(workspace, &args.profile, &agent, &host_agent, &formats)?;
+    let packages = pack(workspace, &args.profile, &agent, &native_agent, &formats)?;
     for file in &packages {
         print_artifact(file)?;
     }
 
     if let (Some(release), [deb, rpm, image]) = (args.install, packages.as_slice()) {
-        let lab = host_agent.with_file_name("neighsteer-lab");
+        let lab = native_agent.with_file_name("neighsteer-lab");
         let root = staging_dir(workspace, &agent);
         let previous_deb = args.former.as_deref();
         let artifacts = install::Artifacts { deb, rpm, image };
@@ -122,13 +122,13 @@ fn staging_dir(workspace: &Workspace, agent: &Agent) -> PathBuf {
     workspace.target.join("package").join(agent.architecture)
 }
 
-/// Builds one package per format and returns their paths. `host_agent` must be able to run on the
+/// Builds one package per format and returns their paths. `native_agent` must be able to run on the
 /// host.
 pub(crate) fn pack(
     workspace: &Workspace,
     profile: &str,
     agent: &Agent,
-    host_agent: &Path,
+    native_agent: &Path,
     formats: &[Format],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
@@ -137,7 +137,7 @@ pub(crate) fn pack(
     let crates = crates::agent_dependencies(workspace)?;
     if formats != [Format::Image] {
         files::remove_dir(&root)?;
-        contents::write(workspace, agent, host_agent, &root, &crates)?;
+        contents::write(workspace, agent, native_agent, &root, &crates)?;
     }
 
     let version = env!("CARGO_PKG_VERSION");

@@ -96,7 +96,7 @@ pub(crate) struct UnpackedKernel {
 
 /// Fetches and unpacks a kernel if it is missing.
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<UnpackedKernel> {
-    // This tree provides depmod and QEMU.
+    // Make sure that depmod and QEMU are installed.
     trees::VM_TOOLS.ensure(workspace)?;
     let cache = cache(workspace, kernel);
     let description = format!("a {kernel} kernel for virtual machines");

@@ -32,7 +32,8 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let names = packages.join(" ");
     ensure!(
         is_root() && exec::find_program("apt-get").is_some(),
-        "missing: Debian's {names}; as root on Debian 12 or 13 this command installs them"
+        "these Debian packages are missing: {names}. To install them, run the same command again \
+         as root on Debian 12 or 13"
     );
     let mut has_updated = HAS_UPDATED.lock().unwrap_or_else(PoisonError::into_inner);
     for package in packages {
@@ -43,10 +44,11 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     }
 
     let step = progress::step(format!("installing {names}"));
-    // A failed update is only a warning, since the cached lists may be good enough offline.
+    // Download the package lists without rebuilding apt's binary cache.
     let update = ["-opkgCacheFile::Generate=false", "update"];
     if !*has_updated {
         *has_updated = true;
+        // A failed update is only a warning, since the cached lists may be good enough offline.
         if let Err(error) = exec::run_with_progress(Command::new("apt-get").args(update), &step) {
             eprintln!("warning: {error:#}");
         }

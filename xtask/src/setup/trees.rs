@@ -67,7 +67,7 @@ pub(crate) const OVN_TRIXIE: Tree = Tree {
 
 /// The newest OVS and OVN that the tests use, also for labs in virtual machines. Sid is a rolling
 /// release, so the versions depend on the time of the download.
-pub(crate) const OVN_SID: Tree = Tree {
+pub(crate) const OVN_DEBIAN_SID: Tree = Tree {
     name: "sid",
     description: "Open vSwitch and OVN from Debian sid",
     suite: "sid",
@@ -131,7 +131,7 @@ pub(crate) const VM_TOOLS: Tree = Tree {
 };
 
 /// The emulator for arm64 programs.
-pub(crate) const ARM64: Tree = Tree {
+pub(crate) const ARM64_EMULATOR: Tree = Tree {
     name: "arm64",
     description: "QEMU for arm64 programs",
     // Programs from a newer cross compiler need a recent C library. Older ones run with it too.
@@ -161,12 +161,12 @@ pub(crate) const CONTAINERS: Tree = Tree {
 pub(super) const FOR_SETUP: [Tree; 8] = [
     LAB_TOOLS,
     OVN_TRIXIE,
-    OVN_SID,
+    OVN_DEBIAN_SID,
     CLIENTS,
     EXTRA_TOOLS,
     BROWSER,
     VM_TOOLS,
-    ARM64,
+    ARM64_EMULATOR,
 ];
 
 /// Downloads the tree for a value of `--ovn`. An unknown release is left for the lab to reject.
@@ -174,10 +174,10 @@ pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result
     match release {
         "23.03" => LAB_TOOLS.ensure(workspace),
         "25.03" => OVN_TRIXIE.ensure(workspace),
-        "newest" => OVN_SID.ensure(workspace),
+        "newest" => OVN_DEBIAN_SID.ensure(workspace),
         _ if is_release(release) && release > "25.03" => {
-            OVN_SID.ensure(workspace)?;
-            if release > OVN_SID.ovn_version(workspace)?.as_str() {
+            OVN_DEBIAN_SID.ensure(workspace)?;
+            if release > OVN_DEBIAN_SID.ovn_version(workspace)?.as_str() {
                 OVN_EXPERIMENTAL.ensure(workspace)?;
             }
             Ok(())

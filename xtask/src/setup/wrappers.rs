@@ -27,6 +27,7 @@ pub(super) const PROGRAM_DIRS: [&str; 5] = [
 /// Chromium re-executes `/proc/self/exe`, which would be the loader under a normal wrapper. It
 /// therefore runs chrooted into its tree and is the only program that needs root.
 pub(super) const CHROMIUM: &str = "chromium-headless-shell";
+/// The outer `$0` is the path of this script. The inner shell receives the tree as its `$0`.
 const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
 tree=${0%/*/*}
 exec unshare --mount sh -ec '

@@ -11,7 +11,7 @@ export NEIGHSTEER_LAB_OVN=newest
 
 release=$(uname -r)
 mkdir -p /lib/modules
-ln -sfn "$TREE/lib/modules/$release" "/lib/modules/$release"
+ln -sfn "$KERNEL_DIR/lib/modules/$release" "/lib/modules/$release"
 # The kernel loads modules by itself.
 command -v modprobe >/proc/sys/kernel/modprobe
 mount -t bpf bpf /sys/fs/bpf

@@ -140,8 +140,9 @@ impl Machine {
         let unpacked = kernels::ensure(workspace, kernel)?;
         let path_text = |path: &Path| path.display().to_string();
         let share = folder.join("share");
-        // The package trees to copy into the VM: the network tools and, if needed, the newest OVN.
-        let trees: &[&str] = if job.has_agent {
+        // The releases whose unpacked packages are copied into the VM. Debian bookworm provides
+        // the network tools, and sid the newest OVN.
+        let debian_releases: &[&str] = if job.has_agent {
             &["bookworm", "sid"]
         } else {
             &["bookworm"]
@@ -151,8 +152,8 @@ impl Machine {
         // Shell variables for the guest's scripts.
         let settings = [
             ("KERNEL", kernel.to_string()),
-            ("TREE", path_text(&unpacked.folder)),
-            ("TREES", trees.join(" ")),
+            ("KERNEL_DIR", path_text(&unpacked.folder)),
+            ("TREES", debian_releases.join(" ")),
             ("SHARE", path_text(&share)),
             ("TARGET", path_text(&workspace.target)),
             ("TESTS", path_text(&workspace.root.join("tests"))),
@@ -168,9 +169,9 @@ impl Machine {
         ];
         let settings = settings.map(|(name, value)| format!("{name}={}\n", quoted(&value)));
 
-        let copies: Vec<_> = trees
+        let copies: Vec<_> = debian_releases
             .iter()
-            .map(|tree| (*tree, workspace.target.join("trees").join(tree)))
+            .map(|release| (*release, workspace.target.join("trees").join(release)))
             .chain([("share", share)])
             .collect();
         let vm_dir = folder.join(&name);

@@ -46,7 +46,8 @@ pub(crate) enum Subcommand {
         #[arg(long, value_name = "TEXT")]
         filter: Option<String>,
     },
-    /// Run `cargo xtask twins` on the kernel datapath with the newest OVN
+    /// Compare labs with and without the agent (`cargo xtask twins`) on the kernel datapath, using
+    /// the newest OVN
     Twins {
         /// The kernel to boot
         #[arg(long, value_enum, default_value = "6.12")]
@@ -105,7 +106,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
 
 /// Downloads OVN for the VMs and locks their working directory.
 fn fetch_ovn_and_lock_dir(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
-    trees::OVN_SID.ensure(workspace)?;
+    trees::OVN_DEBIAN_SID.ensure(workspace)?;
     let dir = workspace.target.join("vm");
     files::create_dir(&dir)?;
     let lock = files::lock(&dir.join("lock"))?;
@@ -120,7 +121,7 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Builds the binaries in `tests` (or the whole tier if empty) and prepares a VM for each
+    /// Builds the binaries in `tests` (or all VM tests if empty) and prepares a VM for each
     /// kernel and binary that `should_run` accepts.
     pub(crate) fn prepare(
         workspace: &Workspace,

@@ -19,7 +19,7 @@ use anyhow::Context as _;
 use clap::Parser;
 use neighsteer_tests::{
     lab::{OvnVersion, Release},
-    performance::{DATA, FOLDER, Run, select},
+    performance::{DOCS_DIR, RUN_FILE, Run, select},
     report::Output,
 };
 
@@ -185,10 +185,10 @@ fn to_json(run: &Run) -> serde_json::Result<String> {
 fn write_report(args: &Args, run: &Run, json: &str) -> anyhow::Result<PathBuf> {
     let output_dir = args.output_dir();
     let page = output_dir.join("index.html");
-    write(&output_dir.join(DATA), json)?;
+    write(&output_dir.join(RUN_FILE), json)?;
     write(&page, &run.html()?)?;
     if args.docs {
-        write(&Path::new(FOLDER).join(DATA), json)?;
+        write(&Path::new(DOCS_DIR).join(RUN_FILE), json)?;
         for (file, text) in run.documents()? {
             write(Path::new(&file), &text)?;
         }

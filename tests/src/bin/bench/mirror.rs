@@ -17,7 +17,7 @@ use crate::{node, reference::Reference};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MirrorKind {
     /// No mirror. The fan-out flows deliver every frame to the routers.
-    Legacy,
+    FanOut,
     /// No mirror, but the bridge is steered.
     SteeringOnly,
     /// The baseline in [`crate::reference`], which copies every row to every follower.
@@ -34,12 +34,12 @@ impl MirrorKind {
     /// Returns the label used for this variant in the results.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Legacy => variant::LEGACY,
+            Self::FanOut => variant::LEGACY,
             Self::SteeringOnly => variant::OVN_ALONE,
             Self::Reference => variant::REFERENCE,
             Self::Default => variant::DEFAULT,
-            Self::OnDemand => variant::ASKED,
-            Self::NoRedirect => variant::ROWS_ALONE,
+            Self::OnDemand => variant::ON_DEMAND,
+            Self::NoRedirect => variant::NO_REDIRECT,
         }
     }
 
@@ -48,7 +48,7 @@ impl MirrorKind {
         match self {
             Self::OnDemand => &["--mirror=asked"],
             Self::NoRedirect => &["--no-redirect"],
-            Self::Legacy | Self::SteeringOnly | Self::Reference | Self::Default => &[],
+            Self::FanOut | Self::SteeringOnly | Self::Reference | Self::Default => &[],
         }
     }
 }
@@ -69,14 +69,14 @@ impl<'a> Mirror<'a> {
     ) -> anyhow::Result<Self> {
         let flows = match kind {
             MirrorKind::SteeringOnly | MirrorKind::Reference => FlowSet::Steering,
-            MirrorKind::Legacy
+            MirrorKind::FanOut
             | MirrorKind::Default
             | MirrorKind::OnDemand
             | MirrorKind::NoRedirect => FlowSet::Legacy,
         };
         node::reset(lab, flows)?;
         Ok(match kind {
-            MirrorKind::Legacy | MirrorKind::SteeringOnly => Self::None,
+            MirrorKind::FanOut | MirrorKind::SteeringOnly => Self::None,
             MirrorKind::Reference => Self::Reference(Reference::start(lab, age_threshold_secs)?),
             MirrorKind::Default | MirrorKind::OnDemand | MirrorKind::NoRedirect => {
                 Self::Agent(lab, node::start_agent(lab, kind.flags())?)

@@ -95,7 +95,7 @@ pub(crate) fn refresh_source(lab: &Lab, ip: Ipv4Addr) -> anyhow::Result<()> {
 
 /// Runs `generate_load` in a thread while `measure` runs. `generate_load` must return when its
 /// channel is closed.
-pub(crate) fn under_load<T>(
+pub(crate) fn measure_under_load<T>(
     generate_load: impl FnOnce(&Receiver<()>) -> anyhow::Result<()> + Send,
     measure: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {

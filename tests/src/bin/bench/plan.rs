@@ -1,11 +1,19 @@
 //! Chooses the lab sizes, round counts and timeouts for a benchmark run, based on `--quick` and
-//! `--networks`. Names such as `rest`, `rows` and `zone` are modules of [`crate::scenarios`].
+//! `--networks`. The comments refer to these [`crate::scenarios`] by name:
+//!
+//! * `churn`: the latency of a first ping while the bridge's flows are being replaced.
+//! * `gateway`: the time that a gateway failover takes.
+//! * `hosts`: a node that has learnt many external hosts.
+//! * `nodes`: writing static MAC bindings for other nodes.
+//! * `rest`: the agent's overhead on an idle node.
+//! * `rows`: the cost of mirroring `MAC_Binding` rows.
+//! * `zone`: the agent's CPU time for each new pod in a large cluster.
 
 use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
 
-/// Number of service addresses in the `rest` lab that has services.
+/// Number of service addresses for measuring an idle node with services.
 const SERVICES: u16 = 1_000;
 /// Number of UDNs on the largest node.
 const MAX_UDNS: u16 = 500;
@@ -88,7 +96,7 @@ pub(crate) struct Plan {
     pub(crate) idle_labs: Vec<IdleLab>,
     /// Measurement window for each agent in `rest`. The baseline runs for half as long. Both are
     /// multiples of the 15 s between flow syncs, so that they include syncs at the same rate.
-    pub(crate) rest_window: Duration,
+    pub(crate) idle_window: Duration,
     /// How many times each measurement is taken.
     pub(crate) rounds: u8,
     /// Total number of pings of each kind across all rounds.
@@ -132,7 +140,7 @@ impl Plan {
                 IdleLab::without_services(MAX_UDNS),
                 IdleLab::with_services(50),
             ],
-            rest_window: Duration::from_mins(1),
+            idle_window: Duration::from_mins(1),
             rounds: 2,
             ping_count: 6,
             neighbour_counts: &[10],
@@ -154,7 +162,7 @@ impl Plan {
                     other_nodes: 20,
                 }],
                 idle_labs: vec![IdleLab::without_services(50), IdleLab::with_services(50)],
-                rest_window: Duration::from_secs(30),
+                idle_window: Duration::from_secs(30),
                 rounds: 1,
                 ping_count: 3,
                 ageing_speedup: 30,

@@ -4,12 +4,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::anyhow;
 use neighsteer_tests::{
-    demo::{Progress, report_activity, together},
+    demo::{Progress, report_activity, simultaneous},
     lab::{self, Lab, LabError, Versions},
     performance::{Failure, Figure, Run},
 };
@@ -97,7 +97,7 @@ pub(crate) fn run(
         progress.step(format_args!("{scenario}, {label}"));
         let deadline = (Instant::now() + plan.step_timeout).min(start + plan.run_timeout);
         lab::set_time_limit(Some(deadline));
-        let result = if is_interrupted() {
+        let result = if lab::is_interrupted() {
             Err(LabError::Interrupted.into())
         } else {
             catch_unwind(AssertUnwindSafe(|| measure(&mut runner)))
@@ -119,13 +119,6 @@ pub(crate) fn run(
     runner.stop_shared_lab();
     progress.end();
     Ok(runner.run.with_ratios())
-}
-
-/// Returns whether SIGINT or SIGTERM was received. Either signal makes every subsequent wait fail.
-fn is_interrupted() -> bool {
-    // This condition is met at once, so only a signal can fail the wait.
-    let outcome = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
-    matches!(outcome, Err(LabError::Interrupted))
 }
 
 /// Returns one step per scenario and size, in execution order.
@@ -153,7 +146,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
     steps.push(Step {
         scenario: "rest",
         label: format!("labs: {}", plan.idle_labs.len()),
-        measure: Box::new(run_rest_scenario),
+        measure: Box::new(run_idle_scenario),
     });
     steps.push(Step {
         scenario: "busy",
@@ -182,7 +175,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
     steps
 }
 
-fn run_rest_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
+fn run_idle_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.stop_shared_lab();
     let cases = rest::start_cases(runner.plan)?;
     if let Some(case) = cases.first() {
@@ -230,7 +223,7 @@ impl Runner<'_> {
             None => {
                 report_activity("starting OVN");
                 // Pods go on the default network, the UDNs that send traffic, and the last UDN.
-                let udns_with_pods = active_udns(udns).max(together::UDNS).min(udns);
+                let udns_with_pods = active_udns(udns).max(simultaneous::UDNS).min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 Lab::builder()
                     .udns(udns)

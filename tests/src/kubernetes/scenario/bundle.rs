@@ -5,8 +5,8 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{
+    context::StepContext,
     faults::{DUPLICATE_IP, with_duplicate_address},
-    scene::StepContext,
 };
 use crate::{
     exit_code::{EXIT_FAULT, EXIT_OK},
@@ -17,12 +17,12 @@ use crate::{
 /// Script that runs `neighsteer "$@"` on the bundle `$0` as `nobody`, with no access to the
 /// network, `/run` or the lab directories.
 const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
-    for place in /run /tmp; do mount -t tmpfs laptop $place; done
+    for dir in /run /tmp; do mount -t tmpfs tmpfs $dir; done
     cd /tmp
     cat <&3 >neighsteer
-    cat <&4 >case.tar.gz
-    chmod 755 neighsteer case.tar.gz
-    exec setpriv --reuid 65534 --regid 65534 --clear-groups env -i ./neighsteer "$@" --from case.tar.gz"#;
+    cat <&4 >bundle.tar.gz
+    chmod 755 neighsteer bundle.tar.gz
+    exec setpriv --reuid 65534 --regid 65534 --clear-groups env -i ./neighsteer "$@" --from bundle.tar.gz"#;
 /// JSON fields that change over time, including the incident description (`what`).
 const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
@@ -32,18 +32,21 @@ pub(super) fn compare_offline_with_live(context: &StepContext) -> Result<()> {
         POD.namespace, POD.name
     );
     let last_node = context.cluster.last_node()?;
-    with_duplicate_address(context, "case", |announce| {
+    let host_name_prefix = "case";
+    with_duplicate_address(context, host_name_prefix, |announce_duplicate_ip| {
         // Retry, since a row may change between collecting the bundle and querying the live node.
         retry_until(
             "the bundles and the live nodes to give the same output",
             || {
-                announce()?;
+                announce_duplicate_ip()?;
                 let incidents = context.run_plugin("incidents")?.expect_exit(EXIT_FAULT)?;
                 incidents.expect_output(&[&DUPLICATE_IP.to_string()])?;
-                context.cluster.user.run("rm -rf ~/case")?;
-                context.run_plugin("bundle ~/case")?.expect_exit(EXIT_OK)?;
+                context.cluster.user.run("rm -rf ~/offline-bundles")?;
+                context
+                    .run_plugin("bundle ~/offline-bundles")?
+                    .expect_exit(EXIT_OK)?;
                 for node in &context.cluster.nodes {
-                    announce()?;
+                    announce_duplicate_ip()?;
                     for (command, code) in [
                         ("incidents", EXIT_FAULT),
                         ("topology", EXIT_OK),
@@ -66,8 +69,9 @@ fn compare(context: &StepContext, node: &Node, command: &str, code: i32) -> Resu
     let command = format!("{command} --output json");
     let comparable_json = |result: CommandOutput| result.expect_exit(code)?.json().map(normalise);
     let live = comparable_json(context.run_on_node(node, &command)?)?;
-    let line =
-        format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");
+    let line = format!(
+        "unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/offline-bundles/{name}.tar.gz {command}"
+    );
     let recorded = comparable_json(context.cluster.user.run_unchecked(&line)?)?;
     ensure!(
         live == recorded,
@@ -93,7 +97,7 @@ fn normalise(output: Value) -> Value {
         }
         Value::Array(values) => values.into_iter().map(normalise).collect(),
         Value::String(text) => text
-            .replace("this is a bundle", "--passive is given")
+            .replace("this is a bundle", "--passive was specified")
             .into(),
         other => other,
     }

@@ -13,8 +13,8 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{
+    context::{KUBECTL, StepContext},
     docs, rollout,
-    scene::{KUBECTL, StepContext},
 };
 use crate::{
     kubernetes::{network::API_SERVER, wait::retry_until},
@@ -29,6 +29,7 @@ const REPRESENTOR: &str = "pf0hpf";
 const DPF_KUBECTL: &str = "kubectl --namespace dpf-operator-system";
 
 pub(super) fn install(context: &StepContext) -> Result<()> {
+    // The first node acts as the DPU, and the last node as that DPU's host.
     let node = context.cluster.first_node()?;
     let user = &context.cluster.user;
 
@@ -55,7 +56,9 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
         { "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] },
     ] });
     values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [on_this_node] } });
+    // Use the chart's default image instead of the manifest's placeholder registry.
     values["image"] = json!({});
+    // Installation and removal must also work if the DaemonSet does not have its default name.
     values["fullnameOverride"] = json!("neighsteer-renamed");
     values["neighsteer-node"] = json!({ "settings": { "host-representor": [REPRESENTOR] } });
     fs::write(user.home().join("dpf.json"), values.to_string())?;
@@ -77,8 +80,8 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
     context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
     retry_until("the agent to read the host cluster's Nodes", || {
         let status = context.run_on_node(node, "status --output json")?.json()?;
-        let has_all_nodes =
-            status["nodes"]["source"]["nodes"]["known"] == context.cluster.nodes.len();
+        let kubernetes_status = &status["nodes"]["source"];
+        let has_all_nodes = kubernetes_status["nodes"]["known"] == context.cluster.nodes.len();
         ensure!(
             status["mode"] == "dpu" && status["node"] == host_name.as_str() && has_all_nodes,
             "the agent reports the wrong mode, node name or node count: {status}"
@@ -86,6 +89,7 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
         Ok(())
     })?;
 
+    // Removal starts with a Helm upgrade that rolls out pods which clean up the node.
     let [start_removal, ..] = docs::REMOVE;
     context.run_documented(start_removal)?;
     user.run(&format!(

@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use neighsteer::ids::Mac;
 use serde_json::{Value, json};
 
-use super::scene::{StepContext, check_first_pings};
+use super::context::{StepContext, check_first_pings};
 use crate::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     frames::arp_announcement,

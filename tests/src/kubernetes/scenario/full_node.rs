@@ -5,9 +5,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{
+    context::{KUBECTL, Mode, StepContext, check_first_pings},
     docs,
     rollout::IMAGE,
-    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::kubernetes::{node::Node, shape::POD, wait::retry_until};
 

@@ -2,6 +2,7 @@
 //! installing neighsteer to removing it.
 
 mod bundle;
+mod context;
 mod docs;
 mod dpf;
 mod false_alarm;
@@ -10,14 +11,13 @@ mod full_node;
 mod one_off;
 mod rights;
 mod rollout;
-mod scene;
 mod upgrades;
 
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use self::scene::StepContext;
+use self::context::StepContext;
 use super::{cluster::Cluster, node::Node, user::TRANSCRIPT};
 use crate::{demo::Progress, lab::check_interrupted};
 
@@ -152,7 +152,7 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.1.0 can be upgraded and rolled back with Helm values that its chart ignored",
+        name: "0.1.0 can be upgraded and rolled back, even with Helm values that the old chart ignored",
         run: upgrades::from_0_1_0_and_back,
         on_failure: OnFailure::Stop,
     },
@@ -197,15 +197,15 @@ pub(super) fn run_steps(
     progress: &mut Progress,
 ) -> Result<()> {
     // Record each node's flows, port flags and files, to check later that removal restores them.
-    let initial_inventories = cluster
+    let initial_snapshots = cluster
         .nodes
         .iter()
-        .map(Node::inventory)
+        .map(Node::state_snapshot)
         .collect::<Result<_>>()?;
     let context = StepContext {
         cluster,
         folder,
-        initial_inventories,
+        initial_snapshots,
     };
 
     let steps: Vec<_> = (1_usize..)

@@ -5,8 +5,8 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
+    context::{KUBECTL, StepContext},
     rollout::{IMAGE, ensure_unchanged},
-    scene::{KUBECTL, StepContext},
 };
 
 const PAGE: &str = "docs/install.md";

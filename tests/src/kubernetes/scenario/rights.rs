@@ -4,8 +4,8 @@
 use anyhow::{Result, ensure};
 
 use super::{
+    context::{KUBECTL, StepContext},
     docs,
-    scene::{KUBECTL, StepContext},
 };
 use crate::{
     exit_code::{EXIT_ERROR, EXIT_OK},

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
+    context::{KUBECTL, Mode, StepContext, check_first_pings},
     docs, false_alarm,
-    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::{
     exit_code::{EXIT_FAULT, EXIT_OK},
@@ -117,7 +117,7 @@ pub(super) fn uninstall(context: &StepContext) -> Result<()> {
         "our flows and flags to be removed",
         || {
             ensure_unchanged(context, |line| {
-                // Only inventory lines for flows and port flags count.
+                // Ignore everything except flows and port flags.
                 line.contains("actions=") || line.starts_with("no-flood ")
             })
         },
@@ -171,7 +171,7 @@ pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
         .run_plugin(&why)?
         .expect_exit(EXIT_OK)?
         .expect_output(&[&TENANT.gateway_router()])?;
-    let bundle = context.run_plugin("bundle ~/former-case")?;
+    let bundle = context.run_plugin("bundle ~/alpha-bundles")?;
     bundle.expect_exit(EXIT_OK)?.expect_output(&["too old"])?;
     expect_steering_count(context, context.cluster.nodes.len())
 }
@@ -192,14 +192,14 @@ pub(super) fn upgrade_and_remove(context: &StepContext) -> Result<()> {
     remove(context)
 }
 
-/// Waits until the plugin reports every node as healthy, with the first `steering` nodes in
+/// Waits until the plugin reports every node as healthy, with the first `steering_count` nodes in
 /// steering mode.
-fn expect_steering_count(context: &StepContext, steering: usize) -> Result<()> {
+fn expect_steering_count(context: &StepContext, steering_count: usize) -> Result<()> {
     retry_until("the plugin to report a healthy cluster", || {
         let output = context.run_plugin("status")?;
         let status = &output.stdout;
         for (index, node) in context.cluster.nodes.iter().enumerate() {
-            let mode = if index < steering {
+            let mode = if index < steering_count {
                 "steering"
             } else {
                 "observing"
@@ -245,19 +245,14 @@ fn ensure_bridges_unchanged(context: &StepContext) -> Result<()> {
     ensure_unchanged(context, |line| !is_from_observer(line))
 }
 
-/// Compares each node's inventory with the initial one. Any lost line is an error; an added line is
-/// an error only if it satisfies `is_relevant`.
+/// Compares a text snapshot of each node's state with the initial one. Any lost line is an error;
+/// an added line is an error only if it satisfies `is_relevant`.
 pub(super) fn ensure_unchanged(
     context: &StepContext,
     is_relevant: impl Fn(&str) -> bool,
 ) -> Result<()> {
-    for (node, before) in context
-        .cluster
-        .nodes
-        .iter()
-        .zip(&context.initial_inventories)
-    {
-        let now = node.inventory()?;
+    for (node, before) in context.cluster.nodes.iter().zip(&context.initial_snapshots) {
+        let now = node.state_snapshot()?;
         let added = now
             .difference(before)
             .filter(|line| is_relevant(line))

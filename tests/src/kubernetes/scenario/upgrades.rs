@@ -10,8 +10,8 @@ use neighsteer::ids::Mac;
 use serde_json::Value;
 
 use super::{
+    context::{KUBECTL, Mode, StepContext, check_first_pings},
     docs, full_node, rollout,
-    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::{
     kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::retry_until},

@@ -3,8 +3,10 @@
 //!
 //! Throughout, `without` is the baseline lab and `with` is the lab with the agent. A *limit* is a
 //! documented case in which the agent may do worse. The *source* is the default network's gateway
-//! router, the *followers* are the UDNs' routers, and a *row* is a router's MAC binding. See
-//! `control.rs` for control runs.
+//! router, the *followers* are the UDNs' routers, and a *row* is a router's MAC binding. A *control
+//! run* repeats the baseline with the requests that the followers sent in the lab with the agent.
+//! A *history* is the list of steps that both labs run. An *excuse* is a limit together with the
+//! outage that it allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,15 +25,15 @@ const NOTICEABLE_DELAY: Duration = Duration::from_millis(400);
 /// Maximum delay that may be blamed on a busy machine. Stall time is summed over all threads, so it
 /// has to be capped to avoid hiding a retry.
 const MAX_STALL: Duration = Duration::from_millis(400);
-/// Number of pings in a [`Step::Talk`] that may be lost or late. This many are sent within
+/// Number of pings in a [`Step::PingFor`] that may be lost or late. This many are sent within
 /// [`NOTICEABLE_DELAY`].
-const TALK_TOLERANCE: usize = 2;
+const MAX_EXTRA_LOST_PINGS: usize = 2;
 
 /// How the node did worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A pod lost connectivity or saw a noticeable delay, or a host could not resolve the node.
-    Reach,
+    Reachability,
     /// The node sent more ARP requests and NS.
     Requests,
 }
@@ -49,7 +51,7 @@ pub struct Difference {
 
 impl Difference {
     /// Whether two runs of a history found the same difference, ignoring the measured values.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn is_same_finding(&self, other: &Self) -> bool {
         self.kind == other.kind && self.address == other.address && self.step == other.step
     }
 }
@@ -66,7 +68,7 @@ pub struct Verdict {
     /// The first unexplained difference for each address.
     pub differences: Vec<Difference>,
     /// The known limits that explain all other differences.
-    pub limits: BTreeSet<Limit>,
+    pub known_limits: BTreeSet<Limit>,
     /// The control run needed to judge a loss on the source, if any.
     pub(super) control: Option<Control>,
 }
@@ -96,7 +98,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             let count = counts.entry(Some(address)).or_default();
             count.allow(Limit::NodeProbes, probes);
         }
-        if history.has_timers() {
+        if history.has_short_threshold() {
             for address in tracker.addresses_with_staggered_rows() {
                 let count = counts.entry(Some(address)).or_default();
                 count.allow(Limit::StaggeredRows, with.requests_for(Some(address)));
@@ -114,10 +116,10 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         );
         count.allow(
             Limit::HealingProbes,
-            tracker.allowed_healing_probes(step, address, with),
+            tracker.record_healing_probes(step, address, with),
         );
 
-        // Handle the source last, because its control run depends on what the followers did.
+        // Handle the source (network 0) last, because its control run depends on the followers.
         for &network in with.echoes.keys().rev() {
             let pings = PingComparison {
                 address,
@@ -125,12 +127,22 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 without,
                 with,
             };
-            // Note which followers send no request with the agent (`silent`) and which send an
-            // extra one (`resolving`), so that a control run can imitate them.
-            if tracker.leaves_source_stale(&pings) {
-                control.silent.entry(index).or_default().insert(network);
-            } else if tracker.limit_for_proxy_request(&pings).is_some() {
-                control.resolving.entry(index).or_default().insert(network);
+            // Note which followers send no request with the agent and which send an
+            // extra one, so that a control run can imitate them.
+            let skipped_request = tracker.leaves_source_stale(&pings);
+            let sent_extra_request = || tracker.limit_for_proxy_request(&pings).is_some();
+            if skipped_request {
+                control
+                    .skipped_requests
+                    .entry(index)
+                    .or_default()
+                    .insert(network);
+            } else if sent_extra_request() {
+                control
+                    .extra_requests
+                    .entry(index)
+                    .or_default()
+                    .insert(network);
             }
 
             let covers_loss =
@@ -149,14 +161,14 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 let requests = sent.min(with.requests_for(Some(address)));
                 count.allow(limit, requests);
                 if regression.is_some() {
-                    verdict.limits.insert(limit);
+                    verdict.known_limits.insert(limit);
                 }
             } else if let Some(text) = regression {
                 if network == SOURCE && control.affects(history, index) {
                     needs_control = true;
                 }
                 verdict.add(Difference {
-                    kind: Kind::Reach,
+                    kind: Kind::Reachability,
                     address: Some(address),
                     step: index,
                     text: format!("step {}, `{step}`: network {network} {text}", index + 1),
@@ -214,7 +226,7 @@ impl Verdict {
         let replied_only_without_agent = without.has_replied && !with.has_replied;
         if matches!(step, Step::Send(..)) && replied_only_without_agent {
             self.add(Difference {
-                kind: Kind::Reach,
+                kind: Kind::Reachability,
                 address: step.address(),
                 step: index,
                 text: format!(
@@ -232,8 +244,9 @@ impl Verdict {
         address: Option<Address>,
         count: &RequestCounts,
     ) {
-        // OVN's timers are not in phase between the labs, so the probe counts can differ.
-        let tolerance = if history.has_timers() {
+        // With a short age threshold, OVN probes rows during the run. Its timers are not in phase
+        // between the labs, so allow 50% more requests, plus a few.
+        let tolerance = if history.has_short_threshold() {
             count.without / 2 + 4
         } else {
             0
@@ -247,7 +260,7 @@ impl Verdict {
                 .allowances
                 .iter()
                 .filter(|(_, allowance)| **allowance > 0);
-            self.limits.extend(used.map(|(limit, _)| *limit));
+            self.known_limits.extend(used.map(|(limit, _)| *limit));
         } else {
             let target =
                 address.map_or("other addresses".to_owned(), |address| address.to_string());
@@ -268,10 +281,17 @@ impl Verdict {
 /// worse than in the control run, if there is one.
 fn regression_against_baselines(step: &Step, pings: &PingComparison<'_>) -> Option<String> {
     if pings.network == SOURCE
-        && let Some(without) = pings.without.control.as_deref()
+        && let Some(control_run) = pings.without.control.as_deref()
     {
-        // Return `None` if the pings did no worse than in the control run.
-        describe_regression(step, &PingComparison { without, ..*pings }, Duration::ZERO)?;
+        let against_control = PingComparison {
+            without: control_run,
+            ..*pings
+        };
+        let is_worse_than_control =
+            describe_regression(step, &against_control, Duration::ZERO).is_some();
+        if !is_worse_than_control {
+            return None;
+        }
     }
     describe_regression(step, pings, Duration::ZERO)
 }
@@ -283,7 +303,7 @@ fn describe_regression(
     outage: Duration,
 ) -> Option<String> {
     let allowed_delay = NOTICEABLE_DELAY + pings.with.stall.min(MAX_STALL);
-    if matches!(step, Step::Talk(..)) {
+    if matches!(step, Step::PingFor(..)) {
         describe_stream_regression(pings, outage, allowed_delay)
     } else {
         describe_first_reply_regression(pings, outage, allowed_delay)
@@ -314,7 +334,7 @@ fn describe_stream_regression(
     };
     let baseline = count_lost_or_late(without, NOTICEABLE_DELAY);
     let actual = count_lost_or_late(with, allowed_delay);
-    if actual <= baseline + TALK_TOLERANCE {
+    if actual <= baseline + MAX_EXTRA_LOST_PINGS {
         return None;
     }
     Some(format!(

@@ -2,8 +2,11 @@
 //! sosreport or `kubectl cp`.
 //!
 //! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
-//! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
-//! starts with the node, the bridge, the number of networks and the recommended action.
+//! is over Open vSwitch's resubmit limit.
+//!
+//! The table's columns start with the node, the bridge, the number of networks, the recommended
+//! step, how many addresses can move at once, the resubmits (`~` marks an estimate), and how many
+//! more networks fit.
 
 mod partial;
 mod verdicts;
@@ -181,6 +184,7 @@ fn databases_are_detected_by_content_and_usable_separately() {
     workdir
         .check_from("south --from north")
         .expect(EXIT_FAULT, &["worker-2 br-ex 46", DISAGREEMENT]);
+    // Without the southbound database, the physical network's name stands in for the bridge's.
     workdir.check_from("north").expect(
         EXIT_FAULT,
         &["worker-2 physnet 46", "no southbound database was read"],

@@ -5,13 +5,16 @@
 //! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
 //! starts with the node, the bridge, the number of networks and the recommended action.
 //!
-//! Most tests assemble their input in the directory `n`. `copy_databases` names the northbound and
-//! southbound files `a_nbdb` and `a_sbdb`.
+//! Most tests assemble their input in the directory `node`. `copy_databases` names the northbound
+//! and southbound files `a_nbdb` and `a_sbdb`.
 
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 
 use super::{RESUBMIT_WARNING, WORKER_1, WORKER_3, Workdir, ovsdb_record, replace_in_records};
 
+const WORKER_1_CHASSIS_PREFIX: &str = "08bebfc0";
+const WORKER_3_CHASSIS_PREFIX: &str = "08bebfc2";
+const LOG_TIMESTAMP: &str = "2026";
 const HEALTHY_ROW: &str = "worker-1 br-ex 5 nothing";
 const UNKNOWN_ROW: &str = "worker-1 br-ex 5 unknown";
 
@@ -21,11 +24,14 @@ fn router_count_mismatch_is_an_error() {
     // Disguise worker-1 as worker-3, then swap in worker-3's real southbound database.
     workdir.copy_edited_databases(
         WORKER_1,
-        "n",
-        &[("worker-1", "worker-3"), ("08bebfc0", "08bebfc2")],
+        "node",
+        &[
+            ("worker-1", "worker-3"),
+            (WORKER_1_CHASSIS_PREFIX, WORKER_3_CHASSIS_PREFIX),
+        ],
     );
-    workdir.write("n/a_sbdb", workdir.read_database(WORKER_3, "sb"));
-    workdir.check_from("n").expect(
+    workdir.write("node/a_sbdb", workdir.read_database(WORKER_3, "sb"));
+    workdir.check_from("node").expect(
         EXIT_FAULT,
         &[
             "worker-3 br-ex 101 steer",
@@ -51,60 +57,60 @@ fn damaged_or_missing_database_fails_selected_node() {
 fn duplicate_node_name_is_reported() {
     let workdir = Workdir::new();
     // Two copies of the same node are harmless.
-    workdir.copy_databases(WORKER_1, "n/one");
-    workdir.copy_databases(WORKER_1, "n/two");
-    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.copy_databases(WORKER_1, "node/one");
+    workdir.copy_databases(WORKER_1, "node/two");
+    workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
     // A different node with the same name is a conflict.
-    workdir.copy_edited_databases(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
-    workdir.check_from("n").expect(
+    workdir.copy_edited_databases(WORKER_3, "node/two", &[("worker-3", "worker-1")]);
+    workdir.check_from("node").expect(
         EXIT_FAULT,
-        &["two nodes have this name, in n/one/a_nbdb and n/two/a_nbdb"],
+        &["two nodes have this name, in node/one/a_nbdb and node/two/a_nbdb"],
     );
 }
 
 #[test]
 fn harmless_damage_is_ignored_but_missing_node_is_reported() {
     let workdir = Workdir::new();
-    let north = workdir.read_database(WORKER_1, "nb");
-    workdir.copy_databases(WORKER_1, "n/network_logs");
+    let northbound = workdir.read_database(WORKER_1, "nb");
+    workdir.copy_databases(WORKER_1, "node/network_logs");
     // Harmless: a truncated last record, partial or unrelated files, and a Windows node.
     workdir.write(
-        "n/network_logs/a_nbdb",
-        format!("{north}OVSDB JSON 900 0\n{{\"Logerror: unexpected EOF\n"),
+        "node/network_logs/a_nbdb",
+        format!("{northbound}OVSDB JSON 900 0\n{{\"Logerror: unexpected EOF\n"),
     );
-    workdir.write("n/network_logs/a_nbdb.tmp", &north[..25_000]);
-    workdir.write("n/network_logs/conf.db", &north[..100]);
-    workdir.write("n/insights/report.tar.gz", "");
-    workdir.write("n/etc/usb.db", "text");
-    let nodes = "n/cluster-scoped-resources/core/nodes";
+    workdir.write("node/network_logs/a_nbdb.tmp", &northbound[..25_000]);
+    workdir.write("node/network_logs/conf.db", &northbound[..100]);
+    workdir.write("node/insights/report.tar.gz", "");
+    workdir.write("node/etc/usb.db", "text");
+    let nodes = "node/cluster-scoped-resources/core/nodes";
     workdir.write(&format!("{nodes}/worker-1.yaml"), "kind: Node");
     workdir.write(
         &format!("{nodes}/win.yaml"),
         "    kubernetes.io/os: windows\n",
     );
-    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
     // Any other Node without databases must be reported.
     workdir.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_FAULT, &[HEALTHY_ROW, "worker-9 - - unknown"]);
 }
 
 #[test]
 fn obfuscated_and_headless_files_are_recognised() {
     let workdir = Workdir::new();
-    let north = workdir.read_database(WORKER_1, "nb");
+    let northbound = workdir.read_database(WORKER_1, "nb");
     workdir.write(
-        "n/a_nbdb",
-        north.replace("172.18.0.3", "x-ipv4-0000000001-x"),
+        "node/a_nbdb",
+        northbound.replace("172.18.0.3", "x-ipv4-0000000001-x"),
     );
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_ERROR, &["it is obfuscated", "on the original"]);
     // A "headless" file has lost its beginning.
-    workdir.write("n/a_nbdb", &north[25_000..]);
+    workdir.write("node/a_nbdb", &northbound[25_000..]);
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_ERROR, &["only the end of a database"]);
 }
 
@@ -117,31 +123,33 @@ fn utf16_database_and_log_are_used_for_verdict() {
             .flat_map(u16::to_le_bytes)
             .collect()
     };
-    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_databases(WORKER_1, "node");
     workdir.write(
-        "n/a_nbdb",
+        "node/a_nbdb",
         utf16(replace_in_records(
             &workdir.read_database(WORKER_1, "nb"),
             "layer3",
             "läyer3",
         )),
     );
-    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
     workdir.write(
-        "n/log",
-        utf16(format!("2026{RESUBMIT_WARNING} arp,in_port=1\r\n")),
+        "node/log",
+        utf16(format!(
+            "{LOG_TIMESTAMP}{RESUBMIT_WARNING} arp,in_port=1\r\n"
+        )),
     );
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 line with \"over 4096"]);
 }
 
 #[test]
 fn database_truncated_before_routers_is_reported() {
     let workdir = Workdir::new();
-    let south = workdir.read_database(WORKER_1, "sb");
+    let southbound = workdir.read_database(WORKER_1, "sb");
     // The schema is the first record, and follows its header line.
-    let schema = ovsdb_record(south.lines().nth(1).unwrap());
+    let schema = ovsdb_record(southbound.lines().nth(1).unwrap());
     let truncated_record = "OVSDB JSON 900 0\n{";
     workdir.write("south", schema + &ovsdb_record("{}") + truncated_record);
     workdir
@@ -152,7 +160,7 @@ fn database_truncated_before_routers_is_reported() {
 #[test]
 fn same_named_node_is_not_mistaken_for_older_copy() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_databases(WORKER_1, "node");
     let same_named_node = replace_in_records(
         &workdir.read_database(WORKER_3, "sb"),
         "worker-3",
@@ -160,15 +168,15 @@ fn same_named_node_is_not_mistaken_for_older_copy() {
     );
     // Backdate the records, so that the file looks like an older copy.
     workdir.write(
-        "n/b_sbdb",
+        "node/b_sbdb",
         replace_in_records(&same_named_node, r#""_date":17"#, r#""_date":16"#),
     );
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_FAULT, &[UNKNOWN_ROW, "two nodes have this name"]);
     assert!(
         workdir
-            .check_from("n")
+            .check_from("node")
             .check(EXIT_FAULT, &["copy is newer"])
             .is_err(),
         "the other node was treated as an older copy"
@@ -178,13 +186,13 @@ fn same_named_node_is_not_mistaken_for_older_copy() {
 #[test]
 fn router_mismatch_is_reported_when_counts_are_equal() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_databases(WORKER_1, "node");
     workdir.write(
-        "n/a_sbdb",
+        "node/a_sbdb",
         replace_in_records(&workdir.read_database(WORKER_1, "sb"), "GR_u1", "GR_u9"),
     );
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_FAULT, &["each has 1 that the other lacks"]);
 }
 
@@ -207,12 +215,12 @@ fn build_tar(workdir: &Workdir) -> Vec<u8> {
 #[test]
 fn unreadable_databases_and_archives_are_errors() {
     let workdir = Workdir::new();
-    let north = workdir.read_database(WORKER_3, "nb");
+    let northbound = workdir.read_database(WORKER_3, "nb");
     let tar = build_tar(&workdir);
     // Each file is empty or truncated, but its name or content suggests that it held a database.
     let files: [(&str, &[u8]); 7] = [
         ("ovnnb_db-worker-3.db", b""),
-        ("north", &north.as_bytes()[..8_192]),
+        ("north", &northbound.as_bytes()[..8_192]),
         ("b.tar (1).gz", b""),
         ("b.zip.part", b""),
         ("b.tbz2", b"BZh9"),
@@ -231,14 +239,17 @@ fn unreadable_databases_and_archives_are_errors() {
 #[test]
 fn irrelevant_files_are_ignored_unless_passed_explicitly() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n/sos/var/lib/ovn-ic/etc");
-    workdir.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
+    workdir.copy_databases(WORKER_1, "node/sos/var/lib/ovn-ic/etc");
+    workdir.write(
+        "node/sos/var/lib/ovn/etc/ovnnb_db.db",
+        "OVSDB CLUSTER 2 0\n{}",
+    );
     for name in ["screenshots.7z", "sos/tsdb.tar.gz", "sos.tar.xz.sha256"] {
-        workdir.write(&format!("n/{name}"), "");
+        workdir.write(&format!("node/{name}"), "");
     }
-    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
     workdir
-        .check_from("n/sos --from n/screenshots.7z")
+        .check_from("node/sos --from node/screenshots.7z")
         .expect(EXIT_FAULT, &["<unread>"]);
 }
 
@@ -246,9 +257,9 @@ fn irrelevant_files_are_ignored_unless_passed_explicitly() {
 fn tty_mangled_archive_error_mentions_tty_flag() {
     let workdir = Workdir::new();
     let tar = String::from_utf8(build_tar(&workdir)).unwrap();
-    workdir.write("n.tar", tar.replace('\n', "\r\n"));
+    workdir.write("node.tar", tar.replace('\n', "\r\n"));
     workdir
-        .check_from("n.tar")
+        .check_from("node.tar")
         .expect(EXIT_FAULT, &["or ssh without -t"]);
 }
 
@@ -256,40 +267,40 @@ fn tty_mangled_archive_error_mentions_tty_flag() {
 fn unfollowed_symlink_is_an_error_outside_sosreports() {
     let workdir = Workdir::new();
     let link = |target, path| std::os::unix::fs::symlink(target, workdir.dir.path().join(path));
-    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_databases(WORKER_1, "node");
     workdir.copy_edited_databases(WORKER_1, "other", &[("worker-1", "worker-4")]);
-    link("../other", "n/b").unwrap();
+    link("../other", "node/b").unwrap();
     workdir
-        .check_from("n")
-        .expect(EXIT_FAULT, &["n/b: it is a link"]);
+        .check_from("node")
+        .expect(EXIT_FAULT, &["node/b: it is a link"]);
     workdir
-        .check_from("n --from other")
+        .check_from("node --from other")
         .expect(EXIT_OK, &["of 2 nodes"]);
     // A dangling link is an error too.
-    link("gone", "n/c_nbdb").unwrap();
+    link("gone", "node/c_nbdb").unwrap();
     workdir
-        .check_from("n --from other")
-        .expect(EXIT_FAULT, &["n/c_nbdb: it is a link"]);
+        .check_from("node --from other")
+        .expect(EXIT_FAULT, &["node/c_nbdb: it is a link"]);
     // This makes the directory look like a sosreport.
-    workdir.write("n/sos_commands/date", "");
-    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.write("node/sos_commands/date", "");
+    workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
 }
 
 #[test]
 fn log_in_other_directory_applies_to_candidate_nodes() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_databases(WORKER_1, "node");
     workdir.write(
-        "n/logs/log",
-        format!("2026{RESUBMIT_WARNING} arp,in_port=1\n"),
+        "node/logs/log",
+        format!("{LOG_TIMESTAMP}{RESUBMIT_WARNING} arp,in_port=1\n"),
     );
     workdir
-        .check_from("n --node worker-1")
+        .check_from("node --node worker-1")
         .expect(EXIT_FAULT, &[UNKNOWN_ROW]);
     // With a second node present, the log can no longer be attributed to worker-1.
-    workdir.copy_databases(WORKER_3, "n/3");
+    workdir.copy_databases(WORKER_3, "node/3");
     workdir
-        .check_from("n --node worker-1")
+        .check_from("node --node worker-1")
         .expect(EXIT_FAULT, &["in other logs"]);
 }
 
@@ -298,23 +309,23 @@ fn node_filter_does_not_hide_truncated_archive() {
     let workdir = Workdir::new();
     let tar = build_tar(&workdir);
     // Truncate the archive inside the log, so that both databases stay intact.
-    workdir.write("n.tar", &tar[..tar.len() - 5_000]);
+    workdir.write("node.tar", &tar[..tar.len() - 5_000]);
     workdir
-        .check_from("n.tar --node worker-1")
-        .expect(EXIT_FAULT, &["n.tar: it is damaged or cut off"]);
+        .check_from("node.tar --node worker-1")
+        .expect(EXIT_FAULT, &["node.tar: it is damaged or cut off"]);
 }
 
 #[test]
 fn only_wide_output_lists_all_skipped_files() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n/network_logs");
+    workdir.copy_databases(WORKER_1, "node/network_logs");
     for number in 1..=9 {
-        workdir.write(&format!("n/{number}.tgz"), "");
+        workdir.write(&format!("node/{number}.tgz"), "");
     }
     workdir
-        .check_from("n")
+        .check_from("node")
         .expect(EXIT_OK, &["not searched: 4 more"]);
     workdir
-        .check_from("n -o wide")
-        .expect(EXIT_OK, &["not searched: n/9.tgz"]);
+        .check_from("node -o wide")
+        .expect(EXIT_OK, &["not searched: node/9.tgz"]);
 }

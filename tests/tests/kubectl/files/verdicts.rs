@@ -3,7 +3,8 @@
 //!
 //! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
 //! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
-//! starts with the node, the bridge, the number of networks and the recommended action.
+//! starts with the node, the bridge, the number of networks and the recommended action. The next
+//! columns show how many addresses can move at once, the resubmits, and how many more networks fit.
 
 use std::fs;
 
@@ -18,23 +19,23 @@ use crate::plugin::PluginOutput;
 fn meter_only_affects_egress_ips_in_local_gateway_mode() {
     let workdir = Workdir::new();
     let unify_gateway_mac = ("02:aa:00:00:00:02", "02:42:ac:12:00:01");
-    workdir.copy_edited_databases(WORKER_2, "n", &[unify_gateway_mac]);
+    workdir.copy_edited_databases(WORKER_2, "nodes", &[unify_gateway_mac]);
     // A source route like this one marks the node as using local gateway mode.
     let route = json!({"ip_prefix": "10.244.0.0/24", "nexthop": "10.244.0.2", "policy": "src-ip"});
     let rows =
         json!({"Logical_Router_Static_Route": {"00000000-0000-0000-0000-000000000001": route}});
     workdir.write(
-        "n/a_nbdb",
+        "nodes/a_nbdb",
         workdir.read_database(WORKER_2, "nb") + &ovsdb_record(&rows.to_string()),
     );
-    workdir.check_from("n").expect(
+    workdir.check_from("nodes").expect(
         EXIT_OK,
         &[
             "worker-2 br-ex 46 heal",
             "only EgressIP and external gateway traffic",
         ],
     );
-    let report = workdir.check_from("n -o json").json().to_string();
+    let report = workdir.check_from("nodes -o json").json().to_string();
     assert!(
         !report.contains("old MAC") && !report.contains("request for the node"),
         "{report}"
@@ -65,18 +66,22 @@ fn gateway_mac_mismatch_only_warns_within_subnet() {
     let rename = ("worker-1", "worker-4");
     let other_gateway_mac = ("02:aa:04:0e:00:01", "02:aa:00:00:00:02");
     let other_subnet = ("172.18.0.3/16", "172.18.0.3/24");
-    workdir.copy_databases(WORKER_1, "n/1");
-    workdir.copy_edited_databases(WORKER_1, "n/4", &[rename, other_gateway_mac]);
-    workdir.check_from("n").expect(
+    workdir.copy_databases(WORKER_1, "nodes/1");
+    workdir.copy_edited_databases(WORKER_1, "nodes/4", &[rename, other_gateway_mac]);
+    workdir.check_from("nodes").expect(
         EXIT_OK,
         &[
             "worker-1, worker-4: nodes disagree on the next hop 172.18.0.1",
             "load sharing",
         ],
     );
-    workdir.copy_edited_databases(WORKER_1, "n/4", &[rename, other_gateway_mac, other_subnet]);
+    workdir.copy_edited_databases(
+        WORKER_1,
+        "nodes/4",
+        &[rename, other_gateway_mac, other_subnet],
+    );
     assert_eq!(
-        workdir.check_from("n -o json").json()["nodes"]["worker-4"]["warnings"],
+        workdir.check_from("nodes -o json").json()["nodes"]["worker-4"]["warnings"],
         json!([])
     );
 }
@@ -89,12 +94,12 @@ fn explanations_are_grouped_despite_different_numbers() {
         let rate_field = format!(r#""rate":{rate}"#);
         workdir.copy_edited_databases(
             WORKER_1,
-            &format!("n/{node}"),
+            &format!("nodes/{node}"),
             &[("worker-1", &node), (r#""rate":25"#, &rate_field)],
         );
     }
     let output = workdir
-        .command(super::binary(), "check --from n")
+        .command(super::binary(), "check --from nodes")
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -110,7 +115,7 @@ fn explanations_are_grouped_despite_different_numbers() {
 #[test]
 fn bundle_without_meter_assumes_default_rate() {
     let workdir = Workdir::new();
-    let dir = workdir.dir.path().join("n");
+    let dir = workdir.dir.path().join("nodes");
     let tarball = include_bytes!("../../bundles/format-1.tar.gz");
     tar::Archive::new(GzDecoder::new(&tarball[..]))
         .unpack(&dir)
@@ -122,11 +127,14 @@ fn bundle_without_meter_assumes_default_rate() {
         "priority=0 actions=NORMAL\n",
     )
     .unwrap();
-    workdir.check_from("n").expect(
+    workdir.check_from("nodes").expect(
         EXIT_OK,
         &["worker-7 br-ex 3 nothing 8 ~195 22", "rate is assumed"],
     );
-    let mut audit = workdir.command(neighsteer_tests::lab::binary().unwrap(), "audit --from n");
+    let mut audit = workdir.command(
+        neighsteer_tests::lab::binary().unwrap(),
+        "audit --from nodes",
+    );
     PluginOutput::from(audit.output().unwrap())
         .expect(EXIT_FAULT, &["25 packets a second (assuming"]);
 }

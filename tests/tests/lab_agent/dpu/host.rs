@@ -27,7 +27,7 @@ fn host_interface_is_tracked_across_creation_and_rename() {
         "--mode",
         "dpu-host",
         "--host-interface",
-        "later",
+        "host0",
         "--check-interval",
         "3600",
     ]);
@@ -39,28 +39,29 @@ fn host_interface_is_tracked_across_creation_and_rename() {
         let status = command.args(arguments.split(' ')).status().unwrap();
         assert!(status.success(), "{arguments}");
     };
-    ip("link add later type veth peer name later-peer");
-    ip(&format!("link set later address {BRIDGE_MAC}"));
-    wait_for_attachments(&rig, &["later"]);
+    ip("link add host0 type veth peer name host0-peer");
+    ip(&format!("link set host0 address {BRIDGE_MAC}"));
+    wait_for_attachments(&rig, &["host0"]);
 
-    ip("link del later");
-    eventually(
-        "the program to be removed with its interface",
-        || match attached_interfaces(&rig) {
-            none if none.is_empty() => Ok(()),
-            some => Err(format!("{some:?}")),
-        },
-    );
+    ip("link del host0");
+    eventually("the program to be removed with its interface", || {
+        let attached = attached_interfaces(&rig);
+        if attached.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{attached:?}"))
+        }
+    });
 
-    ip("link add later type veth peer name later-peer");
-    wait_for_attachments(&rig, &["later"]);
+    ip("link add host0 type veth peer name host0-peer");
+    wait_for_attachments(&rig, &["host0"]);
     // Rename the interface to a name under which a deleted interface left stale BPF pins.
-    ip("link add taken type veth peer name taken-peer");
-    let attach = rig.datapath(&["attach", "taken"]);
+    ip("link add stale0 type veth peer name stale0-peer");
+    let attach = rig.datapath(&["attach", "stale0"]);
     assert!(attach.status.success(), "{attach:?}");
-    ip("link del taken");
-    ip("link set later name taken");
-    wait_for_attachments(&rig, &["taken"]);
+    ip("link del stale0");
+    ip("link set host0 name stale0");
+    wait_for_attachments(&rig, &["stale0"]);
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn full_mode_enables_all_features_with_gate_on() {
         mode: "full",
         steering_gate: true,
         interfaces: &[UPLINK],
-        flow_count: crate::rig::FLOWS,
+        flow_count: crate::rig::FLOW_COUNT,
         databases: ALL_DATABASES,
         mirrors_bindings: true,
         writes_static_bindings: true,
@@ -148,11 +148,11 @@ fn dpu_mode_reads_host_node_name_from_open_vswitch() {
 fn assert_mode_behaviour(case: Case) {
     let rig = match case.mode {
         "dpu" => dpu_with_udns(2, REPRESENTOR),
-        _ => Rig::new(Lab::builder().manager(false).udns(2)),
+        _ => Rig::new(Lab::builder().run_manager(false).udns(2)),
     };
     let peer = rig.lab.add_peer_node(1).unwrap();
     let manifests = rig.lab.manifests().unwrap();
-    manifests.put(&peer).unwrap();
+    manifests.write_peer(&peer).unwrap();
     rig.lab
         .add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
@@ -174,11 +174,11 @@ fn assert_mode_behaviour(case: Case) {
     });
     wait_for_connections(&rig, &agent, case.databases);
 
-    rig.source_learns_next_hop(NEIGHBOUR);
+    rig.make_source_learn_next_hop(NEIGHBOUR);
     let neighbour: IpAddr = NEIGHBOUR.parse().unwrap();
     if case.mirrors_bindings {
         // Network 0 is the default network, which has the source. 1 and 2 are the UDNs.
-        rig.wait_for_bindings(neighbour, &[0, 1, 2]);
+        rig.wait_for_bindings_on_networks(neighbour, &[0, 1, 2]);
     }
     if case.writes_static_bindings {
         eventually("the peer's static bindings", || {
@@ -204,7 +204,7 @@ fn assert_mode_behaviour(case: Case) {
 
     // Check the disabled features last, when every part of the agent has had time to run.
     if !case.mirrors_bindings {
-        rig.wait_for_bindings(neighbour, &[0]);
+        rig.wait_for_bindings_on_networks(neighbour, &[0]);
         let status = rig.status();
         assert!(status["mirror_lock"].is_null(), "{status}");
     }

@@ -4,7 +4,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use neighsteer_tests::{
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, HOST_INTERFACE, NODE_IPV4, Namespace, Network},
 };
 
@@ -35,7 +35,7 @@ fn assert_host_receives_replies(rig: &Rig) {
         frame.starts_with(&ethernet_header) && opcode == Some(&ARP_REPLY)
     };
     eventually("the gateway's answer to the host", || {
-        let request = [who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
+        let request = [broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
         send(rig, &host, &request);
         match capture.count(is_reply) {
             0 => Err("no answer".to_owned()),
@@ -84,10 +84,10 @@ fn only_ipv4_bindings_are_mirrored() {
     let _agent = start_dpu_agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     let ipv6: IpAddr = "fd00:18::99".parse().unwrap();
-    rig.source_learns(&ipv6.to_string());
-    rig.source_learns("172.18.0.99");
+    rig.insert_source_binding(&ipv6.to_string());
+    rig.insert_source_binding("172.18.0.99");
     // Rows are mirrored in order, so the IPv6 row would have been mirrored before these IPv4 rows.
-    rig.wait_for_bindings("172.18.0.99".parse().unwrap(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks("172.18.0.99".parse().unwrap(), &[0, 1, 2]);
     rig.lab
         .insert_mac_binding(
             Network::DEFAULT,
@@ -96,8 +96,8 @@ fn only_ipv4_bindings_are_mirrored() {
             now_ms(),
         )
         .unwrap();
-    rig.wait_for_bindings("172.18.0.98".parse().unwrap(), &[0, 1, 2]);
-    rig.wait_for_bindings(ipv6, &[0]);
+    rig.wait_for_bindings_on_networks("172.18.0.98".parse().unwrap(), &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(ipv6, &[0]);
 }
 
 #[test]
@@ -222,6 +222,7 @@ fn one_shot_commands_find_the_representor() {
     assert!(flows.contains("# bridge br-ex, 14 flows"), "{flows}");
     let audit = run("audit");
     assert!(!audit.contains("static entry"), "{audit}");
+    // Without `--mode dpu`, the representor looks like a second candidate for the uplink.
     let without_mode = rig.run(&["topology"]);
     let without_mode = String::from_utf8_lossy(&without_mode.stdout).into_owned();
     assert!(

@@ -13,7 +13,7 @@ pub const DPU_FLOWS: usize = 14;
 
 /// Starts a lab that simulates a DPU whose host is behind `representor`.
 pub fn dpu_with_udns(udns: u16, representor: &str) -> Rig {
-    let rig = Rig::new(Lab::builder().manager(false).udns(udns));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(udns));
     rig.lab.become_dpu(representor).unwrap();
     rig
 }

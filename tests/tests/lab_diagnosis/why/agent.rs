@@ -115,7 +115,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
 #[test]
 fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
-    let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
+    let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_MIRROR_GRACE_FLAG]);
     expect_output(EXIT_OK, &["no findings"], || {
         expect_unreachable(&rig, Network(1), "172.18.0.2");
         rig.run(&["audit"])
@@ -125,7 +125,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
     // Take the agent's database lock, so that it stops renewing the lease.
-    let lock_holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
+    let lock_holder = neighsteer_tests::rig::LockHolder::steal(&rig);
     expect_output(EXIT_OK, &["no findings"], || {
         // `audit` traces a reply from this address.
         expect_unreachable(&rig, Network(1), "172.18.0.2");
@@ -173,15 +173,15 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
 
 #[test]
 fn audit_reports_steering_flows_without_lease_holder() {
-    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
     let is_lease_held = || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         audits[0]["resolver_lease"].as_bool()
     };
     assert_eq!(is_lease_held(), None);
-    // These flags make the steering flows permanent. The resolver still has its lease.
-    let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
+    // Steering and the resolver have separate leases. These flags turn off only the steering lease.
+    let mut agent = rig.steering_agent_with(&crate::rig::STEER_PERMANENTLY);
     rig.wait_for_lease();
     assert_eq!(is_lease_held(), Some(true));
     agent.kill().unwrap();
@@ -251,7 +251,7 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
 #[test]
 fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
     let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
-    let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
+    let mut agent = rig.steering_agent_with(&crate::rig::STEER_PERMANENTLY);
     rig.lab.pause_manager().unwrap();
     let addresses = ["172.18.0.1", "fd00:18::1"];
     for address in addresses {

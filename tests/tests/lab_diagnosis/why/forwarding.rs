@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{BRIDGE_MAC, Network},
 };
 
-use super::{add_flow, expect_output, expect_reachable, run_checked, run_why, start_node};
+use super::{add_flow, expect_output, expect_reachable, run_why, run_with_args, start_node};
 
 #[test]
 fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
@@ -34,13 +34,17 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     // The lab numbers secondary localnets downwards from the highest network ID.
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
-    run_checked(pod.command("ip"), "link set eth0 up");
+    run_with_args(pod.command("ip"), "link set eth0 up");
     let machine = rig.lab.add_peer_node(1).unwrap();
     let mac = machine.mac();
     let uplink = rig.lab.uplink();
     // Sent from the localnet port, this frame makes the FDB place the machine there, as if it were
     // a VM that has since migrated away.
-    let stale_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
+    let stale_frame = [broadcast_arp_request(
+        mac,
+        [0; 4].into(),
+        [172, 18, 0, 130].into(),
+    )];
 
     for address in machine.addresses().map(|address| address.to_string()) {
         let stale_message = format!(

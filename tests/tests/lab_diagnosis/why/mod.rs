@@ -24,7 +24,7 @@ use neighsteer::{
 use neighsteer_tests::{
     lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until},
     stream::with_background_task,
-    tools::stdout,
+    tools::run_checked,
 };
 
 use crate::rig::Rig;
@@ -105,12 +105,12 @@ fn ping_until(rig: &Rig, network: Network, address: &str, expects_reply: bool) {
     .unwrap();
 }
 
-fn run_checked(mut command: Command, arguments: &str) {
-    stdout(command.args(arguments.split(' ')));
+fn run_with_args(mut command: Command, arguments: &str) {
+    run_checked(command.args(arguments.split(' ')));
 }
 
 fn nbctl(rig: &Rig, arguments: &str) {
-    run_checked(rig.lab.tool("ovn-nbctl"), arguments);
+    run_with_args(rig.lab.tool("ovn-nbctl"), arguments);
     rig.lab.sync().unwrap();
 }
 

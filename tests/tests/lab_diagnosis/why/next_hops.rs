@@ -16,7 +16,7 @@ use neighsteer_tests::{
 
 use super::{
     MAC_A, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
-    run_checked, start_node,
+    run_with_args, start_node,
 };
 use crate::rig::{Rig, now_ms};
 
@@ -73,10 +73,10 @@ fn add_external_gateways(rig: &Rig, route_options: &str) -> [PeerNode; 2] {
     [1, 2].map(|number| {
         let peer = rig.lab.add_peer_node(number).unwrap();
         let ip_command = || peer.namespace().command("ip");
-        run_checked(ip_command(), "link set lo up");
+        run_with_args(ip_command(), "link set lo up");
         let pod_ips = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
         for ((hop, pod), remote) in peer.addresses().into_iter().zip(pod_ips).zip(REMOTE_IPS) {
-            run_checked(ip_command(), &format!("addr add {remote} dev lo"));
+            run_with_args(ip_command(), &format!("addr add {remote} dev lo"));
             nbctl(
                 rig,
                 &format!(
@@ -127,7 +127,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
 
     // The first gateway dies.
     drop(first_bfd);
-    run_checked(
+    run_with_args(
         peers[0].namespace().command("ip"),
         "addr flush scope global",
     );
@@ -146,7 +146,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
         &rig,
         "default 192.0.2.1",
         EXIT_OK,
-        &["checked only if it is named"],
+        &["checked only if you pass its name"],
     );
 
     // Stop BFD on the second gateway, which still answers ARP and NDP.
@@ -191,7 +191,7 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
         ("192.0.2.9", "ip4", "203.0.113.1"),
         ("2001:db8::9", "ip6", "2001:db8:f::1"),
     ] {
-        run_checked(
+        run_with_args(
             rig.lab.external_netns().command("ip"),
             &format!("addr add {remote} dev ext0"),
         );
@@ -265,7 +265,7 @@ fn dead_node_known_from_databases_raises_no_incident() {
         "create address_set name=nodes addresses=\"fd00:18::77\" external_ids:\"k8s.ovn.org/name\"=node-ips \
          external_ids:\"k8s.ovn.org/owner-type\"=ClusterNodeIPs",
     );
-    run_checked(
+    run_with_args(
         rig.lab.tool("ovn-sbctl"),
         "chassis-add other geneve 172.18.0.77",
     );
@@ -277,7 +277,7 @@ fn dead_node_known_from_node_object_raises_no_incident() {
     let rig = start_node();
     let manifests = rig.lab.manifests().unwrap();
     let peer = rig.lab.add_peer_node(7).unwrap();
-    manifests.put(&peer).unwrap();
+    manifests.write_peer(&peer).unwrap();
     let [ipv4, ipv6] = peer.addresses().map(|address| address.to_string());
     peer.remove().unwrap();
     let flags = ["--nodes", manifests.directory().to_str().unwrap()];

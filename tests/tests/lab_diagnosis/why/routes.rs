@@ -7,14 +7,14 @@ use neighsteer_tests::{
 };
 
 use super::{
-    add_flow, expect_reachable, expect_unreachable, expect_why, nbctl, run_checked, start_node,
+    add_flow, expect_reachable, expect_unreachable, expect_why, nbctl, run_with_args, start_node,
 };
 
 #[test]
 fn why_follows_routing_and_identifies_cluster_addresses() {
     let rig = start_node();
     let router = Network(1).gateway_router();
-    run_checked(
+    run_with_args(
         rig.lab.external_netns().command("ip"),
         "addr add 192.0.2.1/32 dev ext0",
     );
@@ -127,7 +127,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     );
     expect_reachable(&rig, Network::DEFAULT, "172.18.0.3");
 
-    run_checked(
+    run_with_args(
         rig.lab.node_netns().command("ip"),
         "addr add 172.18.0.60/32 dev br-ex",
     );

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{AgentProcess, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, Release},
     monitoring::http_get,
 };
@@ -31,7 +31,7 @@ fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     });
     rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
     expect_reachable(&rig, Network::DEFAULT, HOST);
-    rig.wait_for_bindings(HOST.parse().unwrap(), &[0]);
+    rig.wait_for_bindings_on_networks(HOST.parse().unwrap(), &[Network::DEFAULT.0]);
     (rig, agent)
 }
 
@@ -50,7 +50,7 @@ fn expect_reports(rig: &Rig, expected: &ExpectedReports) {
     });
     let check = format!("ok      shared lookup on br-ex: {lookup_text}");
     expect_output(EXIT_OK, &[&check], || {
-        rig.run(&["doctor", STEER[0], STEER[1]])
+        rig.run(&[&["doctor"], &STEER[..]].concat())
     });
     expect_output(EXIT_OK, &["no findings"], || rig.run(&["audit"]));
     expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[expected.why]);
@@ -91,7 +91,7 @@ fn followers_share_source_binding_even_when_stale() {
         .add_external_host(moved_ip.parse().unwrap())
         .unwrap();
     // Give the source a row with a MAC that is not the host's.
-    rig.source_learns(moved_ip);
+    rig.insert_source_binding(moved_ip);
     rig.lab.sync().unwrap();
     expect_unreachable(&rig, Network(1), moved_ip);
     let expected = [why_text, "the probe has corrected the row"];
@@ -99,6 +99,7 @@ fn followers_share_source_binding_even_when_stale() {
     expect_reachable(&rig, Network(1), moved_ip);
 }
 
+/// With the lookup turned off, only a router with its own row knows a neighbour. That is no fault.
 #[test]
 fn disabled_lookup_reports_only_rows_without_warning() {
     let (rig, _agent) = start_node(&["--no-shared-lookup"], "off");
@@ -111,20 +112,25 @@ fn disabled_lookup_reports_only_rows_without_warning() {
         },
     );
     let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
-    assert_eq!(neighbours[0]["routers"], 1);
+    assert_eq!(
+        neighbours[0]["routers"], 1,
+        "only the source should know the host"
+    );
 }
 
 #[test]
 fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
     let (rig, _agent) = start_node(NO_FLAGS, "active");
     expect_reachable(&rig, Network::DEFAULT, &GATEWAY_IPV4.to_string());
-    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
-    let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
+    rig.wait_for_bindings_on_networks(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    let wrong_mac_request = [broadcast_arp_request(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
     let state_dir = rig.lab.state_directory().display().to_string();
     expect_output(EXIT_OK, &["several MACs answer"], || {
         // Resend on each attempt: about 5 s after the ping, the gateway sends a request that
         // restores the correct MAC on the source.
-        rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
+        rig.lab
+            .send_from_outside(&wrong_mac_request, Duration::ZERO)
+            .unwrap();
         rig.run(&["bindings", "--state-dir", &state_dir])
     });
 }
@@ -145,9 +151,12 @@ fn unavailable_lookup_warns_and_zeroes_metric() {
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let expected = ["warning shared lookup on br-ex", "may wait a second"];
     expect_output(EXIT_FAULT, &expected, || {
-        rig.run(&["doctor", STEER[0], STEER[1]])
+        rig.run(&[&["doctor"], &STEER[..]].concat())
     });
     assert_metric(&rig, 0);
     let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
-    assert_eq!(neighbours[0]["routers"], 1);
+    assert_eq!(
+        neighbours[0]["routers"], 1,
+        "only the source should know the host"
+    );
 }

@@ -11,19 +11,19 @@ use std::{
 
 use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
-    control_plane::wait_for_refill,
+    control_plane::wait_for_meter_refill,
     exit_code::{EXIT_ERROR, EXIT_FAULT},
     lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
     stream::with_background_task,
-    tools::stdout,
+    tools::run_checked,
 };
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, read},
 };
 
-use super::{MAC_A, MAC_B, expect_reachable, expect_why, run_checked, run_why, start_node};
+use super::{MAC_A, MAC_B, expect_reachable, expect_why, run_why, run_with_args, start_node};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// The IDs of the default network and the two UDNs that `start_node` creates.
@@ -51,7 +51,7 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
             expect_reachable(rig, network, &address.to_string());
         }
         // Let the token bucket of OVN's meter fill again after the pings.
-        wait_for_refill();
+        wait_for_meter_refill();
         let firewall = [(MAC_B, address)];
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
@@ -97,7 +97,7 @@ fn count_probe_broadcasts(
     on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
 ) -> usize {
     expect_reachable(rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &ALL_NETWORKS);
+    rig.wait_for_bindings_on_networks(address, &ALL_NETWORKS);
 
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
     let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
@@ -168,13 +168,14 @@ fn host_neighbour_entry_survives_late_firewall_reply() {
     let ip_command = || rig.lab.node_netns().command("ip");
     for address in server.addresses() {
         let set_entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        run_checked(ip_command(), &set_entry);
+        run_with_args(ip_command(), &set_entry);
         let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(600);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(&rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
-            let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
+            let host_entry =
+                run_checked(ip_command().args(["neigh", "show", &address.to_string()]));
             assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
             assert!(text.contains(&format!("sent only to {mac}")), "{text}");
         })
@@ -208,9 +209,9 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
             }
         });
         let set_entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        run_checked(ip_command(), &set_entry);
+        run_with_args(ip_command(), &set_entry);
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
-        let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
+        let host_entry = run_checked(ip_command().args(["neigh", "show", &address.to_string()]));
         assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
         assert!(text.contains(&format!("sent only to {MAC_B}")), "{text}");
     })
@@ -223,7 +224,7 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     expect_reachable(&rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &ALL_NETWORKS);
+    rig.wait_for_bindings_on_networks(address, &ALL_NETWORKS);
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
@@ -250,7 +251,7 @@ fn interrupted_probe_preserves_bindings() {
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     expect_reachable(&rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &ALL_NETWORKS);
+    rig.wait_for_bindings_on_networks(address, &ALL_NETWORKS);
 
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         let listener = rig
@@ -296,11 +297,11 @@ fn why_reports_unicast_only_host_and_every_changed_row() {
     let [ipv4, ipv6] = host.addresses();
     for address in [ipv4, ipv6] {
         expect_reachable(&rig, Network(1), &address.to_string());
-        rig.wait_for_bindings(address, &ALL_NETWORKS);
+        rig.wait_for_bindings_on_networks(address, &ALL_NETWORKS);
     }
 
     let disable_multicast = "-6 route flush table local type multicast";
-    run_checked(host.namespace().command("ip"), disable_multicast);
+    run_with_args(host.namespace().command("ip"), disable_multicast);
     let expected = ["answers unicast only", "MLD snooping"];
     expect_why(&rig, &format!("tenant-1 {ipv6}"), EXIT_FAULT, &expected);
     expect_reachable(&rig, Network(1), &ipv6.to_string());

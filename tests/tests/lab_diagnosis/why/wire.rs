@@ -13,7 +13,7 @@ use neighsteer_tests::{
 
 use super::{
     MAC_A, MAC_B, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
-    run_checked, run_why, start_node, with_replying_host, with_vlan_tag,
+    run_why, run_with_args, start_node, with_replying_host, with_vlan_tag,
 };
 use crate::rig::now_ms;
 
@@ -123,7 +123,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         &rig,
         "tenant-1 172.18.0.1 --passive",
         EXIT_OK,
-        &["unknown  wire", "--passive is given"],
+        &["unknown  wire", "--passive was specified"],
     );
 
     // Deliver ARP replies without NORMAL: the bridge learns no MAC, and UDN routers get no reply.
@@ -185,8 +185,8 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     // The lab numbers secondary localnets downwards from the highest network ID.
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
-    run_checked(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
-    run_checked(pod.command("ip"), "link set eth0 up");
+    run_with_args(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
+    run_with_args(pod.command("ip"), "link set eth0 up");
     expect_why(
         &rig,
         "tenant-1 172.18.0.129",
@@ -218,7 +218,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     );
 
     // The cable is unplugged.
-    run_checked(rig.lab.external_netns().command("ip"), "link set ext0 down");
+    run_with_args(rig.lab.external_netns().command("ip"), "link set ext0 down");
     expect_why(&rig, "tenant-1 172.18.0.1", EXIT_FAULT, &["has no carrier"]);
 }
 

@@ -1,11 +1,12 @@
 //! Tests which static bindings are kept or removed when the feature gate is turned off, the agent
-//! is paused or exits, or `cleanup` runs.
+//! is paused or exits, or `cleanup` runs. The gate is off if the agent starts without the steering
+//! flags.
 
 use std::time::Duration;
 
 use neighsteer_tests::{
     lab::{Lab, OvnVersion},
-    tools::stdout,
+    tools::run_checked,
 };
 
 use super::support::{Nodes, Peers, ZERO_ROW_LIMIT};
@@ -38,9 +39,9 @@ fn rows_outlive_agent_until_cleanup() {
     let rows = nodes.written_rows();
     assert_eq!(rows, nodes.expected_rows());
 
-    stdout(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
+    run_checked(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
     assert_eq!(nodes.written_rows(), rows);
-    let output = stdout(&mut nodes.rig.command(&["cleanup"]));
+    let output = run_checked(&mut nodes.rig.command(&["cleanup"]));
     assert!(output.contains("12 static bindings"), "{output}");
     assert!(nodes.written_rows().is_empty());
     nodes.assert_masquerade_rows_unchanged();
@@ -75,8 +76,8 @@ fn keep_rows_preserves_rows_with_gate_off() {
                 synced && rows["rows"].as_u64().is_some_and(|count| count > 0)
             });
         assert_eq!(nodes.written_rows(), nodes.expected_rows(), "{flags:?}");
-        stdout(&mut nodes.rig.query(&["pause"]));
-        stdout(&mut nodes.rig.query(&["resume"]));
+        run_checked(&mut nodes.rig.query(&["pause"]));
+        run_checked(&mut nodes.rig.query(&["resume"]));
         assert_eq!(
             nodes.written_rows(),
             nodes.expected_rows(),
@@ -87,7 +88,7 @@ fn keep_rows_preserves_rows_with_gate_off() {
 
     let mut dry_run = nodes.rig.command(&["agent"]);
     dry_run.args(["--dry-run", "--keep-rows", "--nodes", directory]);
-    let output = stdout(&mut dry_run);
+    let output = run_checked(&mut dry_run);
     assert!(!output.contains("delete"), "{output}");
     // Without `--keep-rows`, the agent recognises its rows and deletes them.
     let _agent = nodes.rig.agent(&[]);
@@ -99,9 +100,9 @@ fn pause_deletes_rows_and_resume_restores_them() {
     let nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    stdout(&mut nodes.rig.query(&["pause"]));
+    run_checked(&mut nodes.rig.query(&["pause"]));
     wait_for_rows_deleted(&nodes);
-    stdout(&mut nodes.rig.query(&["resume"]));
+    run_checked(&mut nodes.rig.query(&["resume"]));
     nodes.wait_for_static_rows();
 }
 
@@ -113,7 +114,7 @@ fn dry_run_lists_planned_rows_without_writing() {
         let flags = nodes.flags(&[&["--dry-run", "--output", "json"], extra_flags].concat());
         let mut command = nodes.rig.command(&["agent"]);
         command.args(flags);
-        let text = stdout(&mut command);
+        let text = run_checked(&mut command);
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
     let row_count =

@@ -1,5 +1,5 @@
 //! Tests that static bindings are only written once a node's MAC has been confirmed on the wire.
-//! Some fabrics reply on behalf of every node with their own MAC.
+//! In some networks, the switches (the fabric) answer ARP and NDP for every node with their own MAC.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -13,15 +13,17 @@ use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT};
 
 const PINGS_IN_TEN_SECONDS: u32 = 50;
+const ALL_NETWORKS: [u16; 3] = [0, 1, 2];
+const DEFAULT_NETWORK_ONLY: [u16; 1] = [0];
 
 /// Waits until the agent is steering, has read `node_count` nodes and has no pending static binding
 /// writes. The count includes the local node.
 fn wait_until_idle_with_node_count(nodes: &Nodes, node_count: usize) {
     nodes.rig.wait_until_status("an idle agent", |status| {
-        let source = &status["nodes"]["source"];
+        let node_feed = &status["nodes"]["source"];
         let rows = &status["nodes"]["static_rows"];
         let is_idle = rows["synced"] == true && rows["waiting"] == false && rows["in_flight"] == 0;
-        status["settled"] == true && source["nodes"]["known"] == node_count && is_idle
+        status["settled"] == true && node_feed["nodes"]["known"] == node_count && is_idle
     });
     nodes.rig.lab.sync().unwrap();
 }
@@ -54,8 +56,10 @@ fn add_proxied_node(nodes: &Nodes) -> [IpAddr; 2] {
     for ip in addresses {
         nodes.rig.lab.add_external_host(ip).unwrap();
     }
-    let manifest = node_manifest("far", "far", Mac([0x02, 0xdd, 0, 0, 0, 9]), ipv4, ipv6);
-    nodes.manifests.write("far", &manifest).unwrap();
+    let name = "far";
+    let chassis = name;
+    let manifest = node_manifest(name, chassis, Mac([0x02, 0xdd, 0, 0, 0, 9]), ipv4, ipv6);
+    nodes.manifests.write_object(name, &manifest).unwrap();
     addresses
 }
 
@@ -119,7 +123,7 @@ fn confirming_one_node_enables_static_rows_for_all() {
     );
     for number in [1, 2] {
         let peer = nodes.rig.lab.add_peer_node(number).unwrap();
-        nodes.manifests.put(&peer).unwrap();
+        nodes.manifests.write_peer(&peer).unwrap();
         nodes.peers.push(peer);
     }
     let _agent = nodes.agent(&[]);
@@ -145,7 +149,7 @@ fn mirror_all_skips_nodes_with_static_bindings() {
         Peers(0),
     );
     let peer = nodes.rig.lab.add_peer_node(1).unwrap();
-    nodes.manifests.put(&peer).unwrap();
+    nodes.manifests.write_peer(&peer).unwrap();
     let addresses = peer.addresses();
     let mac = peer.mac();
     nodes.peers.push(peer);
@@ -156,7 +160,7 @@ fn mirror_all_skips_nodes_with_static_bindings() {
     let rig = &nodes.rig;
     for ip in proxied_addresses {
         rig.ping(Network::DEFAULT, ip);
-        rig.wait_for_bindings(ip, &[0, 1, 2]);
+        rig.wait_for_bindings_on_networks(ip, &ALL_NETWORKS);
     }
 
     // The host's neighbour entries confirm the peer's MAC.
@@ -166,6 +170,6 @@ fn mirror_all_skips_nodes_with_static_bindings() {
     }
     nodes.wait_for_static_rows();
     for ip in addresses {
-        rig.wait_for_bindings(ip, &[0]);
+        rig.wait_for_bindings_on_networks(ip, &DEFAULT_NETWORK_ONLY);
     }
 }

@@ -15,7 +15,7 @@ use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network};
 use serde_json::Value;
 
 use super::support::{Nodes, Peers};
-use crate::rig::{PING, Rig, TIMEOUT, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, TIMEOUT, eventually};
 
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 const ARP_REQUEST: [u8; 2] = [0, 1];
@@ -227,6 +227,6 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
         "{probes} probes in {seconds} s"
     );
     assert_eq!(lab.static_bindings().unwrap(), rows);
-    assert!(lab.ping(POD_NETWORK, ip, PING).unwrap().is_some());
+    assert!(lab.ping(POD_NETWORK, ip, PING_TIMEOUT).unwrap().is_some());
     assert_eq!(count_failovers(&nodes.rig.status()), 0);
 }

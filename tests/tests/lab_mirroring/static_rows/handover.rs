@@ -78,7 +78,12 @@ fn wait_for_audit(rig: &Rig, expected: &[(Network, &str)]) {
 #[test]
 fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
     let nodes = Nodes::new(
-        Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([1])),
+        Rig::new(
+            Lab::builder()
+                .run_manager(false)
+                .udns(2)
+                .pods_on_networks([1]),
+        ),
         Peers(1),
     );
     let rig = &nodes.rig;
@@ -86,7 +91,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     rig.ping(Network(1), GATEWAY);
-    rig.wait_for_bindings(GATEWAY, &[0, 1, 2]);
+    rig.wait_for_bindings_on_networks(GATEWAY, &[0, 1, 2]);
     let ping_until_stopped = |stop: &AtomicBool| {
         let mut answered = 0;
         let mut lost = 0;
@@ -148,7 +153,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         // Simulate ovnkube-node restarting with its feature gate disabled.
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_stand_down_to_end(rig);
-        rig.source_learns("172.18.7.8");
+        rig.insert_source_binding("172.18.7.8");
         rig.wait_until_known_to_all("172.18.7.8".parse().unwrap());
         assert_eq!(nodes.written_rows(), nodes.expected_rows());
     });

@@ -19,6 +19,8 @@ use crate::rig::{Rig, TIMEOUT, eventually};
 /// Three followers each have a row for both addresses of two peers.
 const NODE_ROWS: usize = 12;
 const EXTERNAL_PORT_PREFIX: &str = "rtoe-";
+const UPSTREAM_GATE_ON: FlowSet = FlowSet::Steering;
+const UPSTREAM_GATE_OFF: FlowSet = FlowSet::Legacy;
 const OTHER_MAC: &str = "02:66:66:66:66:aa";
 
 fn start() -> Nodes {
@@ -181,7 +183,7 @@ fn observer_detects_upstream_gate_and_preserves_its_rows() {
     let nodes = start();
     let lab = &nodes.rig.lab;
     let mut agent = start_observer(&nodes);
-    lab.set_flows(FlowSet::Steering).unwrap();
+    lab.set_flows(UPSTREAM_GATE_ON).unwrap();
     write_unmarked_rows(&nodes);
     let foreign_rows = all_static_rows(&nodes);
     wait_for_upstream_gate_on(&nodes);
@@ -196,7 +198,7 @@ fn observer_detects_upstream_gate_and_preserves_its_rows() {
     assert!(status.status.success(), "{status:?}");
     assert_eq!(all_static_rows(&nodes), foreign_rows);
 
-    lab.set_flows(FlowSet::Legacy).unwrap();
+    lab.set_flows(UPSTREAM_GATE_OFF).unwrap();
     wait_for_upstream_gate_off(&nodes);
     wait_until_idle(&nodes);
     assert_eq!(all_static_rows(&nodes), foreign_rows);
@@ -204,7 +206,10 @@ fn observer_detects_upstream_gate_and_preserves_its_rows() {
 
 #[test]
 fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
-    let nodes = Nodes::new(Rig::new(Lab::builder().manager(false).udns(3)), Peers(2));
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().run_manager(false).udns(3)),
+        Peers(2),
+    );
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -227,7 +232,7 @@ fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
     // Configure a nonexistent uplink so that the agent skips the bridge.
     let uplink = "external_ids:bridge-uplink=gone";
     lab.vsctl(["set", "Bridge", "br-ex", uplink]).unwrap();
-    lab.set_flows(FlowSet::Steering).unwrap();
+    lab.set_flows(UPSTREAM_GATE_ON).unwrap();
     agent = start_observer(&nodes);
     assert_eq!(nodes.rig.status()["groups"], json!([]));
     wait_for_upstream_gate_on(&nodes);
@@ -328,15 +333,19 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
 
 #[test]
 fn legacy_rows_are_deleted_once_flows_are_restored() {
-    let nodes = Nodes::new(Rig::new(Lab::builder().manager(false).udns(3)), Peers(2));
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().run_manager(false).udns(3)),
+        Peers(2),
+    );
     let lab = &nodes.rig.lab;
     write_unmarked_rows(&nodes);
     write_legacy_state_file(&nodes);
+    // Without flows, the agent cannot see whether the upstream gate is on, so it keeps the rows.
     lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     let _agent = start_observer(&nodes);
     assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
-    lab.set_flows(FlowSet::Legacy).unwrap();
+    lab.set_flows(UPSTREAM_GATE_OFF).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());
     eventually("a state file without ports", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
@@ -379,12 +388,12 @@ fn unmarked_rows_are_deleted_only_on_recorded_ports() {
     );
 
     // With its gate on, OVN-Kubernetes may have written the rows.
-    nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
+    nodes.rig.lab.set_flows(UPSTREAM_GATE_ON).unwrap();
     write_legacy_state_file(&nodes);
     assert_eq!(clean_up_and_count_deleted(), 0);
 
     // With the upstream gate off, unmarked rows on recorded ports count as ours.
-    nodes.rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    nodes.rig.lab.set_flows(UPSTREAM_GATE_OFF).unwrap();
     write_legacy_state_file(&nodes);
     assert_eq!(clean_up_and_count_deleted(), NODE_ROWS);
     assert_eq!(all_static_rows(&nodes), foreign_rows);

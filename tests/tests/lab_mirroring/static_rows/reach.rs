@@ -4,14 +4,16 @@
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr},
+    time::Duration,
 };
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion};
 
 use super::support::{Nodes, Peers, ZERO_ROW_LIMIT, with_addresses};
-use crate::rig::{PING, Rig, eventually, is_request};
+use crate::rig::{PING_TIMEOUT, Rig, eventually, is_request};
 
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const UDNS: u16 = 70;
 const POD_NETWORK: Network = Network(UDNS);
 
@@ -54,7 +56,7 @@ fn static_rows_track_node_mac_changes_and_removal() {
     assert_reachable(&nodes, &peer_addresses(&nodes));
 
     nodes.peers[0].set_mac(NEW_MAC).unwrap();
-    nodes.manifests.put(&nodes.peers[0]).unwrap();
+    nodes.manifests.write_peer(&nodes.peers[0]).unwrap();
     nodes.wait_for_static_rows();
     assert_reachable(&nodes, &nodes.peers[0].addresses());
 
@@ -75,7 +77,7 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     );
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    agent.terminate(PING).unwrap();
+    agent.terminate(EXIT_TIMEOUT).unwrap();
 
     let mut agent = nodes.agent(&ZERO_ROW_LIMIT);
     let reason = nodes
@@ -108,7 +110,7 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     for address in peer_addresses(&nodes) {
         nodes.rig.wait_until_known_to_all(address);
     }
-    agent.terminate(PING).unwrap();
+    agent.terminate(EXIT_TIMEOUT).unwrap();
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -148,7 +150,7 @@ fn agent_works_and_keeps_rows_without_node_data() {
         nodes
             .rig
             .lab
-            .ping(Network(3), host, PING)
+            .ping(Network(3), host, PING_TIMEOUT)
             .unwrap()
             .is_some()
     );
@@ -175,10 +177,10 @@ fn malformed_annotation_keeps_rows_and_does_not_block_others() {
     broken["metadata"]["annotations"]["k8s.ovn.org/l3-gateway-config"] = "{\"default\":".into();
     nodes
         .manifests
-        .write(&nodes.peers[0].name(), &broken)
+        .write_object(&nodes.peers[0].name(), &broken)
         .unwrap();
     nodes.peers[1].set_mac(NEW_MAC).unwrap();
-    nodes.manifests.put(&nodes.peers[1]).unwrap();
+    nodes.manifests.write_peer(&nodes.peers[1]).unwrap();
     nodes.wait_for_static_rows();
     let first_warning = nodes.rig.wait_for_status("a warning", |status| {
         let warnings = status["nodes"]["warnings"].as_array()?;
@@ -218,14 +220,15 @@ fn learnt_node_is_not_reported_missing_on_followers() {
 
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    nodes.rig.source_learns(&node_ip);
-    nodes.rig.source_learns("172.18.7.7");
+    // Insert rows on the source for a node and for an ordinary host.
+    nodes.rig.insert_source_binding(&node_ip);
+    nodes.rig.insert_source_binding("172.18.7.7");
     let is_static = true;
     wait_for_complete_bindings(is_static);
     drop(agent);
 
     let _agent = nodes.agent(&ZERO_ROW_LIMIT);
-    nodes.rig.source_learns("172.18.7.8");
+    nodes.rig.insert_source_binding("172.18.7.8");
     let is_static = false;
     wait_for_complete_bindings(is_static);
 }
@@ -241,12 +244,12 @@ fn imposter_node_cannot_displace_existing_rows() {
     imposter["metadata"]["name"] = "aaa".into();
     let chassis = nodes.rig.lab.chassis();
     imposter["metadata"]["annotations"]["k8s.ovn.org/node-chassis-id"] = chassis.into();
-    nodes.manifests.write("aaa", &imposter).unwrap();
+    nodes.manifests.write_object("aaa", &imposter).unwrap();
     // A second invalid node claims the subnet's broadcast address and this node's address.
     let invalid_node = nodes.peers[1].manifest_with(NEW_MAC);
     let mut invalid_node = with_addresses(invalid_node, &["172.18.255.255", "172.18.0.3"]);
     invalid_node["metadata"]["name"] = "bbb".into();
-    nodes.manifests.write("bbb", &invalid_node).unwrap();
+    nodes.manifests.write_object("bbb", &invalid_node).unwrap();
     nodes
         .rig
         .wait_until_status("warnings about both nodes", |status| {

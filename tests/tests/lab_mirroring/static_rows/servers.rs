@@ -23,7 +23,7 @@ fn node_changes_survive_northbound_restart() {
         nodes.wait_for_static_rows();
         nodes.assert_masquerade_rows_unchanged();
         // Restore the removed node.
-        nodes.manifests.put(&removed_peer).unwrap();
+        nodes.manifests.write_peer(&removed_peer).unwrap();
         nodes.peers.push(removed_peer);
         nodes.rig.lab.restart_daemon(Daemon::Northbound).unwrap();
         nodes.wait_for_static_rows();
@@ -42,7 +42,7 @@ fn node_joining_during_northbound_outage_is_mirrored() {
     nodes.wait_for_static_rows();
     nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
     let new_peer = nodes.rig.lab.add_peer_node(2).unwrap();
-    nodes.manifests.put(&new_peer).unwrap();
+    nodes.manifests.write_peer(&new_peer).unwrap();
     nodes.rig.wait_until_status("the new node", |status| {
         let is_down = status["databases"]["OVN_Northbound"]["connected"] == false;
         is_down && status["nodes"]["source"]["nodes"]["known"] == 3
@@ -60,5 +60,5 @@ fn change_mac(nodes: &mut Nodes, peer: u8, last_octet: u8) {
     let node = &mut nodes.peers[usize::from(peer)];
     node.set_mac(Mac([0x02, 0xee, 0, 0, peer, last_octet]))
         .unwrap();
-    nodes.manifests.put(node).unwrap();
+    nodes.manifests.write_peer(node).unwrap();
 }

@@ -28,7 +28,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Adds `peers` nodes and their manifests to a rig. The first peer is also added to the host's
+    /// Adds peer nodes and their manifests to a rig. The first peer is also added to the host's
     /// neighbour table, because the agent writes no rows until it has confirmed one node's MAC.
     pub fn new(rig: Rig, peers: Peers) -> Self {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
@@ -44,7 +44,7 @@ impl Nodes {
         let peers = (1..=count)
             .map(|number| {
                 let peer = rig.lab.add_peer_node(number).unwrap();
-                manifests.put(&peer).unwrap();
+                manifests.write_peer(&peer).unwrap();
                 if number == 1 {
                     rig.lab
                         .add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())

@@ -42,7 +42,7 @@ fn publish_uplink_state(nodes: &Nodes, node: &PeerNode, mac: Mac) {
     let state = uplink_manifest(&node.name(), "br-there", mac, node.ipv4(), node.ipv6());
     nodes
         .manifests
-        .write(&format!("up.{}", node.name()), &state)
+        .write_object(&format!("up.{}", node.name()), &state)
         .unwrap();
 }
 
@@ -69,7 +69,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
     let own_manifest = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     nodes
         .manifests
-        .write(&format!("up.{NODE}"), &own_manifest)
+        .write_object(&format!("up.{NODE}"), &own_manifest)
         .unwrap();
     publish_uplink_state(&nodes, &first, first_mac);
     // The agent writes no rows until it has confirmed one node's MAC.

@@ -150,7 +150,7 @@ impl Bridge {
 
     /// Returns the expected receivers for a flooded frame: the source, the host and every ingress
     /// port except `in_port`, with one copy each.
-    pub fn all_except_followers(&self, in_port: OfPort) -> Receivers {
+    pub fn flood_receivers(&self, in_port: OfPort) -> Receivers {
         let followers: Vec<OfPort> = self
             .group
             .followers
@@ -187,7 +187,7 @@ impl Bridge {
 }
 
 /// Returns every bridge configuration: the default network's bridge with 0 to 3 secondary localnet
-/// ports, and an uplink bridge. Each appears with and without a gateway VLAN.
+/// ports, and a bridge that serves only UDNs. Each appears with and without a gateway VLAN.
 pub fn all_configurations(flows: Flows) -> Vec<Bridge> {
     let prefix = match flows {
         Flows::Complete => "all",
@@ -202,7 +202,9 @@ pub fn all_configurations(flows: Flows) -> Vec<Bridge> {
             bridges.push(Bridge::new(&name, flows, None, vlan, secondary));
         }
         let name = format!("{prefix}up{suffix}");
-        bridges.push(Bridge::new(&name, flows, Some("amber"), vlan, 0));
+        let source_udn = Some("amber");
+        let secondary_count = 0;
+        bridges.push(Bridge::new(&name, flows, source_udn, vlan, secondary_count));
     }
     bridges
 }

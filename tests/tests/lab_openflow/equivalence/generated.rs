@@ -64,13 +64,13 @@ fn expected_receivers(
                 receivers.remove(&bridge.group.bridge);
             } else if is_in_other_vlan {
                 // `NORMAL` floods the frame in this VLAN, so the source gets a second copy.
-                receivers = bridge.all_except_followers(port);
+                receivers = bridge.flood_receivers(port);
                 receivers.insert(source, 2);
             }
             Some(receivers)
         }
         Decision::Flood => {
-            let mut receivers = bridge.all_except_followers(port);
+            let mut receivers = bridge.flood_receivers(port);
             if gateway_vlan.is_some_and(|id| id != outer_vlan || inner_vlan != 0) {
                 // The host port is only a member of the gateway VLAN, and double-tagged frames are
                 // never flooded to it.

@@ -156,7 +156,7 @@ async fn inbound_broadcast_and_multicast_skip_followers() {
             for (label, frame) in flooded_frames() {
                 let (trace, receivers) =
                     lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
-                let mut expected = bridge.all_except_followers(port);
+                let mut expected = bridge.flood_receivers(port);
                 let is_uplink = port == bridge.group.uplink.ofport;
                 let mut priority = match label {
                     "announcement" | "probe" | "ARP for the node" if is_uplink => {
@@ -171,8 +171,8 @@ async fn inbound_broadcast_and_multicast_skip_followers() {
                     && is_default_bridge
                     && label == "NS for the node";
                 if hits_ovnkube_flow {
-                    // Our overlay does not shadow ovnkube-node's flow, which delivers two copies to
-                    // the source.
+                    // None of our flows overrides ovnkube-node's flow for this frame, which
+                    // delivers two copies to the source.
                     priority = NODE_ADDRESS_PRIORITY;
                     expected.insert(bridge.group.source.patch_port.clone(), 2);
                 }
@@ -206,6 +206,8 @@ async fn upstream_flows_copy_frames_to_every_follower() {
     }
 }
 
+/// With the feature gate `disable-udn-arp-ndp-flood` off, our flows for an empty bridge must
+/// deliver frames to the same ports as OVN-Kubernetes' flows.
 #[tokio::test]
 async fn complete_flows_match_upstream_when_gate_is_off() {
     let Some(mut lab) = Lab::start(all_configurations(Flows::GateOff)).await else {
@@ -236,7 +238,7 @@ async fn complete_flows_match_upstream_when_gate_is_off() {
         let (trace, receivers) = lab
             .trace(&bridge, port, &wire_bytes(&bridge, &announcement))
             .await;
-        let mut expected = bridge.all_except_followers(port);
+        let mut expected = bridge.flood_receivers(port);
         expected.extend(followers.clone());
         assert_eq!(receivers, expected, "{}", trace.raw);
 
@@ -244,10 +246,11 @@ async fn complete_flows_match_upstream_when_gate_is_off() {
         let (trace, receivers) = lab
             .trace(&bridge, port, &wire_bytes(&bridge, &request))
             .await;
-        if bridge.group.source.network.is_none() {
+        let is_default_bridge = bridge.group.source.network.is_none();
+        if is_default_bridge {
             // The flow matching the node's addresses sends two copies to the default network's
             // router and none to the other routers.
-            expected = bridge.all_except_followers(port);
+            expected = bridge.flood_receivers(port);
             expected.insert(source, 2);
         }
         assert_eq!(receivers, expected, "{}", trace.raw);
@@ -281,7 +284,7 @@ async fn follower_broadcast_does_not_reach_other_followers() {
                     "{}",
                     trace.raw
                 );
-                let expected = bridge.all_except_followers(follower.ofport);
+                let expected = bridge.flood_receivers(follower.ofport);
                 assert_eq!(receivers, expected, "{}", trace.raw);
 
                 // The same request is dropped unless it comes from the shared MAC.
@@ -322,7 +325,7 @@ async fn tagged_unicast_is_steered_and_flooded_without_gateway_vlan() {
                     continue;
                 }
                 assert_eq!(trace.priority(), Some(STEERING_PRIORITY), "{}", trace.raw);
-                let mut expected = bridge.all_except_followers(port);
+                let mut expected = bridge.flood_receivers(port);
                 expected.insert(bridge.group.source.patch_port.clone(), 2);
                 assert_eq!(receivers, expected, "{}", trace.raw);
             }

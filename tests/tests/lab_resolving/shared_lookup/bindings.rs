@@ -11,7 +11,8 @@ use std::{
 
 use neighsteer_tests::{
     frames::{
-        BROADCAST, arp_announcement, hex, unicast_solicitation, unsolicited_advertisement, who_has,
+        BROADCAST, arp_announcement, broadcast_arp_request, hex, unicast_solicitation,
+        unsolicited_advertisement,
     },
     lab::{
         BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network,
@@ -20,9 +21,9 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_datagrams, first_frame_on,
-    first_frames, insert_bindings, lookup_flows, on_two_releases, row_count, start_lookup_agent,
-    start_node, unused_addresses,
+    MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_frame_on, first_frames,
+    first_frames_ignoring_requests, insert_bindings, lookup_flows, nth_unused_address_pair,
+    on_two_releases, row_count, start_lookup_agent, start_node,
 };
 use crate::rig::{Rig, TIMEOUT, eventually};
 
@@ -30,7 +31,7 @@ use crate::rig::{Rig, TIMEOUT, eventually};
 fn follower_only_uses_current_dynamic_bindings() {
     on_two_releases(|builder| {
         let rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
-        let excluded = unused_addresses(1);
+        let excluded = nth_unused_address_pair(1);
         let [ipv4_flag, ipv6_flag] = excluded.map(|ip| format!("--node-address={ip}"));
         let _agent = start_lookup_agent(&rig, &[&ipv4_flag, &ipv6_flag]);
         insert_bindings(&rig, Network::DEFAULT, &excluded, MACS[0]);
@@ -40,14 +41,19 @@ fn follower_only_uses_current_dynamic_bindings() {
             "a binding for a node address must not be shared"
         );
         assert_eq!(
-            first_frames(&rig, unused_addresses(2)),
+            first_frames(&rig, nth_unused_address_pair(2)),
             [SentFrame::Request; 2],
             "an unknown host must trigger a request"
         );
 
-        insert_bindings(&rig, Network::DEFAULT, &unused_addresses(7), BROADCAST);
+        insert_bindings(
+            &rig,
+            Network::DEFAULT,
+            &nth_unused_address_pair(7),
+            BROADCAST,
+        );
         assert_eq!(
-            first_frames(&rig, unused_addresses(7)),
+            first_frames(&rig, nth_unused_address_pair(7)),
             [SentFrame::Request; 2],
             "a binding with the broadcast MAC must not be shared"
         );
@@ -63,7 +69,10 @@ fn follower_only_uses_current_dynamic_bindings() {
 fn clean_shutdown_removes_retained_mac_flows() {
     let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let mut agent = start_lookup_agent(&rig, &[]);
-    let host = add_hosts_known_to_source(&rig, 1..=1)[1];
+    let hosts = add_hosts_known_to_source(&rig, 1..=1);
+    let host = hosts.into_iter().find(IpAddr::is_ipv6).unwrap();
+    // The source has bound these hosts to the gateway's MAC.
+    let old_mac = GATEWAY_MAC;
     let IpAddr::V6(sender) = host else {
         panic!("{host} is not an IPv6 address")
     };
@@ -73,7 +82,7 @@ fn clean_shutdown_removes_retained_mac_flows() {
     let has_old_mac_flow = || {
         lookup_flows(&rig)
             .iter()
-            .any(|flow| flow.contains(&GATEWAY_MAC.to_string()))
+            .any(|flow| flow.contains(&old_mac.to_string()))
     };
     eventually("a flow with the old MAC", || {
         if has_old_mac_flow() {
@@ -91,8 +100,8 @@ fn clean_shutdown_removes_retained_mac_flows() {
 /// A follower uses its own static binding in preference to the source's dynamic one, and never
 /// uses a static binding of the source.
 fn check_static_bindings_are_not_shared(rig: &Rig) {
-    let source_hosts = unused_addresses(3);
-    let follower_hosts = unused_addresses(4);
+    let source_hosts = nth_unused_address_pair(3);
+    let follower_hosts = nth_unused_address_pair(4);
     for (network, hosts) in [
         (Network::DEFAULT, source_hosts),
         (Network(1), follower_hosts),
@@ -115,7 +124,7 @@ fn check_static_bindings_are_not_shared(rig: &Rig) {
 }
 
 fn check_deleted_binding_is_not_used(rig: &Rig) {
-    let hosts = unused_addresses(5);
+    let hosts = nth_unused_address_pair(5);
     insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
@@ -141,8 +150,8 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
     insert_bindings(rig, Network::DEFAULT, &[known.into()], MACS[0]);
     let port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     for frame in [
-        who_has(MACS[0], known, other_host),
-        who_has(MACS[0], marker, NODE_IPV4),
+        broadcast_arp_request(MACS[0], known, other_host),
+        broadcast_arp_request(MACS[0], marker, NODE_IPV4),
     ] {
         let frame: String = hex(&frame).split_whitespace().collect();
         let packet = format!("in_port=controller packet={frame} actions=output:{port}");
@@ -161,7 +170,7 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
 /// If a host changes its MAC while the follower still relies on the lookup, both the follower's
 /// traffic and its eventual row must use the new MAC.
 fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
-    let hosts = unused_addresses(6);
+    let hosts = nth_unused_address_pair(6);
     insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
@@ -177,7 +186,7 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
     wait_until_sent(rig, hosts, SentFrame::DatagramTo(MACS[1]));
     eventually("the follower to get its own rows", || {
         assert_eq!(
-            first_datagrams(rig, hosts),
+            first_frames_ignoring_requests(rig, hosts),
             [SentFrame::DatagramTo(MACS[1]); 2]
         );
         let rows = row_count(rig, Network(1), &hosts);
@@ -186,7 +195,7 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
 
     for host in hosts {
         assert_eq!(
-            rig.wait_for_bindings(host, &[0, 1]),
+            rig.wait_for_bindings_on_networks(host, &[0, 1]),
             [&*MACS[1].to_string(); 2]
         );
     }

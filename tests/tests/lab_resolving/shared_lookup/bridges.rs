@@ -8,12 +8,12 @@ use std::net::IpAddr;
 
 use neighsteer_tests::{
     lab::{BRIDGE, Daemon, EGRESS_BRIDGE, EXTERNAL_INTERFACE, Lab, Network, UPLINK_BRIDGE},
-    tools::stdout,
+    tools::run_checked,
 };
 
 use super::{
-    MACS, NodeSize, SentFrame, first_frame_on, insert_bindings, on_two_releases,
-    start_lookup_agent, start_node, unused_addresses,
+    MACS, NodeSize, SentFrame, first_frame_on, insert_bindings, nth_unused_address_pair,
+    on_two_releases, start_lookup_agent, start_node,
 };
 use crate::rig::{Rig, eventually};
 
@@ -38,7 +38,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         request_tunnel_keys(&rig, [1001, 1002]);
         rig.lab.move_to_uplink(&[2, 3]).unwrap();
         let second_interface = format!("{}p", rig.lab.second_uplink());
-        stdout(rig.lab.external_netns().command("ip").args([
+        run_checked(rig.lab.external_netns().command("ip").args([
             "link",
             "set",
             &second_interface,
@@ -49,7 +49,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         rig.wait_for_lookup(UPLINK_BRIDGE, "active");
 
         // Routers on the second bridge must not see a binding from br-ex.
-        let only_on_br_ex = unused_addresses(1);
+        let only_on_br_ex = nth_unused_address_pair(1);
         insert_bindings(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
         for host in only_on_br_ex {
             for network in [SOURCES[1], FOLLOWERS[1]] {
@@ -65,7 +65,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         let mut host_numbers = 2..;
         let mut wait_for_own_macs = |rig: &Rig| {
             eventually("each follower to use its source's binding", || {
-                let hosts = unused_addresses(host_numbers.next().unwrap());
+                let hosts = nth_unused_address_pair(host_numbers.next().unwrap());
                 for (source, mac) in SOURCES.into_iter().zip(MACS) {
                     insert_bindings(rig, source, &hosts, mac);
                 }
@@ -108,7 +108,7 @@ fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
 
     // The same binding is shared once the source has it on its egress gateway port.
     let row = rig.lab.mac_bindings(host).unwrap().remove(0);
-    stdout(
+    run_checked(
         rig.lab
             .tool("ovn-sbctl")
             .args(["create", "MAC_Binding"])

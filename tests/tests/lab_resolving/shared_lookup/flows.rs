@@ -8,19 +8,19 @@ use std::{fs, os::unix::net::UnixListener};
 
 use neighsteer_tests::{
     lab::{BRIDGE, Daemon, Lab, Network},
-    tools::stdout,
+    tools::run_checked,
 };
 
 use super::{
     COOKIE, MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_frames, insert_bindings,
-    lookup_flows, lookup_meter_count, start_lookup_agent, start_node, unused_addresses,
+    lookup_flows, lookup_meter_count, nth_unused_address_pair, start_lookup_agent, start_node,
 };
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[track_caller]
 fn assert_lookup_works(rig: &Rig, host_number: u8) {
     rig.wait_for_lookup(BRIDGE, "active");
-    let hosts = unused_addresses(host_number);
+    let hosts = nth_unused_address_pair(host_number);
     insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
@@ -32,7 +32,8 @@ fn assert_lookup_works(rig: &Rig, host_number: u8) {
 fn assert_resolves_on_demand(rig: &Rig, host_number: u8) {
     for host in add_hosts_known_to_source(rig, host_number..=host_number) {
         rig.ping(Network(1), host);
-        rig.wait_for_bindings(host, &[0, 1]);
+        let source_and_first_udn = [0, 1];
+        rig.wait_for_bindings_on_networks(host, &source_and_first_udn);
     }
 }
 
@@ -77,10 +78,10 @@ fn lookup_flows_require_steering_in_default_mode() {
 
     // Pausing removes the flows, and resuming restores them.
     let _agent = start_lookup_agent(&rig, &[]);
-    stdout(&mut rig.query(&["pause"]));
+    run_checked(&mut rig.query(&["pause"]));
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     assert_eq!(lookup_meter_count(&rig), 0);
-    stdout(&mut rig.query(&["resume"]));
+    run_checked(&mut rig.query(&["resume"]));
     assert_lookup_works(&rig, 3);
 }
 
@@ -118,8 +119,8 @@ fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
     assert_lookup_works(&rig, 3);
 }
 
-/// At startup, ovnkube treats any flow on br-int as a sign that ovn-controller is ready, so ours
-/// must not be first.
+/// At startup, ovnkube treats any flow on br-int as a sign that ovn-controller is ready, so the
+/// agent must not add its flows before OVN's are there.
 #[test]
 fn deleted_flows_are_restored_only_after_ovn_flows() {
     let mut rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
@@ -144,8 +145,8 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
         });
         // A mirrored row proves that the agent has run since the deletion.
         let next_hop = format!("172.18.7.{host_number}");
-        rig.source_learns_next_hop(&next_hop);
-        rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
+        rig.make_source_learn_next_hop(&next_hop);
+        rig.wait_for_bindings_on_networks(next_hop.parse().unwrap(), &[0, 1, 2]);
         assert_eq!(rig.lab.flows("br-int").unwrap(), Vec::<String>::new());
     };
     assert_br_int_stays_empty(1);

@@ -81,7 +81,7 @@ fn add_hosts_known_to_source(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAd
 }
 
 /// Returns an unused IPv4 address and an unused IPv6 address.
-fn unused_addresses(number: u8) -> [IpAddr; 2] {
+fn nth_unused_address_pair(number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| host_address(family, number))
 }
 
@@ -127,7 +127,7 @@ fn first_frame_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> S
 /// Like [`first_frames`], but ignores ARP/NDP requests, since the agent also probes absent hosts
 /// that keep receiving traffic. A request from the router itself still fails the test, because the
 /// datagram never arrives.
-fn first_datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
+fn first_frames_ignoring_requests(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
     hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, Requests::Ignore))
 }
 

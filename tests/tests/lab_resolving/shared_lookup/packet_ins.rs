@@ -16,14 +16,14 @@ use neighsteer_tests::{
     frames::hex,
     lab::{BRIDGE, Daemon, Lab, Network},
     stream::with_background_task,
-    tools::stdout,
+    tools::run_checked,
 };
 
 use super::{
     NodeSize, add_hosts_known_to_source, lookup_meter_count, on_two_releases, pod_socket,
     row_count, start_lookup_agent, start_node,
 };
-use crate::rig::{PING, Rig, eventually};
+use crate::rig::{PING_TIMEOUT, Rig, eventually};
 
 const PAYLOAD: &[u8] = b"a tenant's secret";
 const PORT: u16 = 9;
@@ -79,12 +79,13 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
     let first_pod = pod_socket(&rig, Network(1));
     let second_pod = pod_socket(&rig, Network(2));
     let sent = AtomicU64::new(0);
+    let (ipv4_host, ipv6_host) = hosts.split_at(1);
     // Each slow stream shares either its pod or its destination with the fast one.
     let streams = |stop: &AtomicBool| {
         thread::scope(|scope| {
-            scope.spawn(|| stream(&first_pod, &hosts[..1], FAST, &sent, stop));
-            scope.spawn(|| stream(&first_pod, &hosts[1..], SLOW, &sent, stop));
-            scope.spawn(|| stream(&second_pod, &hosts[..1], SLOW, &sent, stop));
+            scope.spawn(|| stream(&first_pod, ipv4_host, FAST, &sent, stop));
+            scope.spawn(|| stream(&first_pod, ipv6_host, SLOW, &sent, stop));
+            scope.spawn(|| stream(&second_pod, ipv4_host, SLOW, &sent, stop));
         });
     };
     with_background_task(streams, || {
@@ -98,7 +99,7 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
 
     // The payload must appear in neither the support bundle nor the log.
     let bundle = rig.lab.directory().join("bundle.tar.gz");
-    stdout(rig.command(&["bundle"]).arg(&bundle));
+    run_checked(rig.command(&["bundle"]).arg(&bundle));
     let unpacked = rig.lab.directory().join("unpacked");
     let mut archive = flate2::read::GzDecoder::new(fs::File::open(bundle).unwrap());
     std::io::copy(&mut archive, &mut fs::File::create(&unpacked).unwrap()).unwrap();
@@ -121,7 +122,7 @@ fn packets_over_meter_rate_are_still_delivered() {
         let _agent = start_lookup_agent(&rig, &[]);
         let hosts = add_hosts_known_to_source(&rig, 1..=1);
         let sink = bind_sink(&rig);
-        sink.set_read_timeout(Some(PING)).unwrap();
+        sink.set_read_timeout(Some(PING_TIMEOUT)).unwrap();
         let pod = pod_socket(&rig, Network(1));
         for host in hosts.iter().cycle().take(200) {
             pod.send_to(PAYLOAD, (*host, PORT)).unwrap();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_tests::{lab::Lab, tools::stdout};
+use neighsteer_tests::{lab::Lab, tools::run_checked};
 use serde_json::Value;
 
 use super::{NodeSize, lookup_flows, lookup_meter_count, start_lookup_agent, start_node};
@@ -35,14 +35,14 @@ fn previews_match_installed_flows() {
         .iter()
         .map(|flow| flow.as_str().unwrap())
         .collect();
-    let printed = stdout(&mut rig.command(&["flows", "--bridge=br-int"]));
+    let printed = run_checked(&mut rig.command(&["flows", "--bridge=br-int"]));
     assert_eq!(
         printed.lines().skip(1).collect::<BTreeSet<_>>(),
         planned_flows
     );
 
     // Without `--bridge`, the br-int flows are printed as comments.
-    let all_bridges = stdout(&mut rig.command(&["flows"]));
+    let all_bridges = run_checked(&mut rig.command(&["flows"]));
     assert!(
         planned_flows
             .iter()

@@ -17,15 +17,15 @@ use crate::{
     rig::{Rig, eventually, now_ms},
 };
 
-/// Pairs `network` with each host. A pair gives the two ends of a connection.
-fn pairs(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
+/// Lists one connection from `network` to each host.
+fn connections_from(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
     hosts.iter().map(|host| (network, *host)).collect()
 }
 
-/// Opens a connection for each pair twice a second until `has_rows` returns true.
-fn connect_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
+/// Opens all the connections twice a second until `has_rows` returns true.
+fn connect_until(rig: &Rig, connections: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
     eventually("sustained connections to create rows", || {
-        assert_connects_without_retry(rig, pairs);
+        assert_connects_without_retry(rig, connections);
         thread::sleep(Duration::from_millis(500));
         if has_rows() {
             Ok(())
@@ -41,24 +41,26 @@ fn only_sustained_traffic_creates_rows() {
         let rig = start_node(builder, NodeSize { udns: 10, pods: 3 });
         let _agent = start_lookup_agent(&rig, &[]);
         let hosts = add_hosts_known_to_source(&rig, 1..=25);
-        let pool_network = Network(1);
+        let bursting_network = Network(1);
         let scanning_network = Network(2);
         let steady_network = Network(3);
 
         // Neither a burst of connections to one host nor a single pass over all hosts is sustained.
         for host in &hosts[..6] {
-            assert_connects_without_retry(&rig, &[(pool_network, *host); 20]);
+            assert_connects_without_retry(&rig, &[(bursting_network, *host); 20]);
         }
-        assert_connects_without_retry(&rig, &pairs(scanning_network, &hosts));
+        assert_connects_without_retry(&rig, &connections_from(scanning_network, &hosts));
 
-        // These pairs start last, so any rows for the earlier pairs would already exist by the time
-        // theirs appear.
-        let used = &hosts[..2];
-        connect_until(&rig, &pairs(steady_network, used), || {
-            row_count(&rig, steady_network, used) == 2
-        });
+        // This traffic starts last. Once its rows appear, any rows caused by the traffic above
+        // would exist too.
+        let steady_hosts = &hosts[..2];
+        connect_until(
+            &rig,
+            &connections_from(steady_network, steady_hosts),
+            || row_count(&rig, steady_network, steady_hosts) == 2,
+        );
         let rows: usize = rig.lab.udns().map(|udn| row_count(&rig, udn, &hosts)).sum();
-        assert_eq!(rows, used.len(), "OVN {}", rig.lab.state().ovn);
+        assert_eq!(rows, steady_hosts.len(), "OVN {}", rig.lab.state().ovn);
 
         let state_directory = rig.lab.state_directory().display().to_string();
         for command in [
@@ -80,17 +82,17 @@ fn capped_follower_uses_lookup_without_blocking_others() {
     let hosts = add_hosts_known_to_source(&rig, 1..=8);
     let busy = Network(1);
     let other = Network(2);
-    let mut used = pairs(busy, &hosts);
-    connect_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
+    let mut connections = connections_from(busy, &hosts);
+    connect_until(&rig, &connections, || row_count(&rig, busy, &hosts) > 0);
     let last_two_hosts = &hosts[hosts.len() - 2..];
-    used.extend(pairs(other, last_two_hosts));
-    connect_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
+    connections.extend(connections_from(other, last_two_hosts));
+    connect_until(&rig, &connections, || row_count(&rig, other, &hosts) == 2);
     let rows = row_count(&rig, busy, &hosts);
     assert!(
         rows <= 6,
         "the busy follower has {rows} rows, which exceeds its cap"
     );
-    connect_until(&rig, &used, || {
+    connect_until(&rig, &connections, || {
         // Only the follower below its cap still needs packet-ins.
         let flows = lookup_flows(&rig);
         let packet_in_flows = flows.iter().filter(|flow| flow.contains("controller("));
@@ -108,6 +110,7 @@ fn expired_rows_are_not_refreshed_or_copied_after_boot() {
     let gateway = IpAddr::from(GATEWAY_IPV4);
     let yesterday = now_ms() - 24 * 3_600_000;
 
+    // One follower's row is older than the source's, and one is newer.
     for (network, offset_ms) in [
         (Network::DEFAULT, 60_000),
         (Network(1), 0),
@@ -123,8 +126,8 @@ fn expired_rows_are_not_refreshed_or_copied_after_boot() {
     let expired = rig.lab.mac_bindings(gateway).unwrap();
     let _agent = start_lookup_agent(&rig, &[]);
     // Use a new row as a barrier: the mirror processes its initial snapshot first.
-    rig.source_learns_next_hop("172.18.7.7");
-    rig.wait_for_bindings([172, 18, 7, 7].into(), &[0, 1, 2, 3]);
+    rig.make_source_learn_next_hop("172.18.7.7");
+    rig.wait_for_bindings_on_networks([172, 18, 7, 7].into(), &[0, 1, 2, 3]);
     assert_eq!(rig.lab.mac_bindings(gateway).unwrap(), expired);
 
     rig.lab.start_daemon(Daemon::Northd).unwrap();

@@ -14,7 +14,7 @@ use std::{
 use neighsteer_tests::{
     lab::{BRIDGE, Daemon, Lab, Network, OvnVersion, wait_until},
     stream::with_background_task,
-    tools::stdout,
+    tools::run_checked,
 };
 
 use super::{
@@ -26,7 +26,7 @@ use crate::{
     rig::{Rig, TIMEOUT, eventually},
 };
 
-const PACE: Duration = Duration::from_millis(20);
+const SEND_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a stream may run before its router must have a row for it.
 const ROW_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -71,7 +71,7 @@ fn datagrams_lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mu
                 client.send_to(&[0], server.local_addr().unwrap()).unwrap();
                 missing += 1;
             }
-            thread::sleep(PACE);
+            thread::sleep(SEND_INTERVAL);
             missing -= echo_and_count_replies();
         }
         missing
@@ -135,12 +135,12 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
     let lost = datagrams_lost_during(rig, &hosts, |rig| {
         let removal_timeout = match method {
             Shutdown::Pause => {
-                stdout(&mut rig.query(&["pause"]));
+                run_checked(&mut rig.query(&["pause"]));
                 Duration::ZERO
             }
             Shutdown::Cleanup => {
                 assert!(agent.terminate(TIMEOUT).unwrap().success());
-                stdout(&mut rig.command(&["cleanup"]));
+                run_checked(&mut rig.command(&["cleanup"]));
                 Duration::ZERO
             }
             Shutdown::RestartAsObserver => {

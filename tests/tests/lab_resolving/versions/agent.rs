@@ -7,7 +7,7 @@ use neighsteer_tests::{
 };
 
 use super::rig_with_udns;
-use crate::rig::{FLOWS, TIMEOUT, gateway_reply};
+use crate::rig::{FLOW_COUNT, TIMEOUT, gateway_reply};
 
 pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
     let rig = rig_with_udns(version, 3);
@@ -20,7 +20,7 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
     let original_flow_count = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
 
-    assert_eq!(rig.our_flows().len(), FLOWS);
+    assert_eq!(rig.our_flows().len(), FLOW_COUNT);
     let mut no_flood = rig.lab.no_flood_ports().unwrap();
     no_flood.sort();
     assert_eq!(no_flood, [1, 2, 3].map(|udn| Network(udn).patch_port()));
@@ -34,7 +34,7 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
         let steering_priority = 52;
         assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
         assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
-        assert_eq!(trace.learned, 1, "{}", trace.raw);
+        assert_eq!(trace.routers_that_learn, 1, "{}", trace.raw);
         let to_source = format!("output:\"{}\"", Network::DEFAULT.patch_port());
         assert!(trace.raw.contains(&to_source), "{}", trace.raw);
         let actions = &trace.datapath_actions;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::{
-        Arp, arp_reply, neighbor_advertisement, neighbor_solicitation, unicast_solicitation,
-        who_has,
+        Arp, arp_reply, broadcast_arp_request, neighbor_advertisement, neighbor_solicitation,
+        unicast_solicitation,
     },
     lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
@@ -52,8 +52,8 @@ fn send_and_wait(rig: &Rig, frames: &[Vec<u8>], marker: Neighbour) {
         let frame = std::slice::from_ref(frame);
         rig.lab.send_from_outside(frame, Duration::ZERO).unwrap();
     }
-    rig.wait_for_bindings(marker.ipv4.into(), &[0]);
-    rig.wait_for_bindings(marker.ipv6.into(), &[0]);
+    rig.wait_for_bindings_on_networks(marker.ipv4.into(), &[0]);
+    rig.wait_for_bindings_on_networks(marker.ipv6.into(), &[0]);
 }
 
 /// Returns the source's MACs for a neighbour's IPv4 and IPv6 addresses.
@@ -94,13 +94,13 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
 
     // Only an ARP request for the node's own address creates a binding.
     let requests = [
-        who_has(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
+        broadcast_arp_request(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
         neighbor_solicitation(broadcaster.mac, broadcaster.ipv6, NODE_IPV6),
         Arp::request(unicaster.mac, unicaster.ipv4, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
         unicast_solicitation(unicaster.mac, unicaster.ipv6, BRIDGE_MAC, NODE_IPV6),
-        who_has(bystander.mac, bystander.ipv4, UNUSED_IPV4),
+        broadcast_arp_request(bystander.mac, bystander.ipv4, UNUSED_IPV4),
         neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED_IPV6),
     ];
     // The two repliers act as markers here. Their replies also create the bindings that the second
@@ -120,9 +120,9 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let first_moved = first_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 1]));
     let second_moved = second_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]));
     let updates = [
-        who_has(first_moved.mac, first_moved.ipv4, UNUSED_IPV4),
+        broadcast_arp_request(first_moved.mac, first_moved.ipv4, UNUSED_IPV4),
         neighbor_solicitation(first_moved.mac, first_moved.ipv6, UNUSED_IPV6),
-        who_has(second_moved.mac, second_moved.ipv4, NODE_IPV4),
+        broadcast_arp_request(second_moved.mac, second_moved.ipv4, NODE_IPV4),
         unicast_solicitation(second_moved.mac, second_moved.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
     send_and_wait(&rig, &updates, marker);

@@ -73,7 +73,8 @@ pub fn first_packet_to_unresolved_host_is_answered(version: OvnVersion) {
         rig.lab.add_external_host(host).unwrap();
         assert!(rig.lab.mac_bindings(host).unwrap().is_empty());
         rig.ping(Network(3), host);
-        rig.wait_for_bindings(host, &[0, 3]);
+        let default_and_pod_networks = [0, 3];
+        rig.wait_for_bindings_on_networks(host, &default_and_pod_networks);
     }
 }
 
@@ -82,7 +83,7 @@ pub fn gateway_mac_change_reaches_every_follower(version: OvnVersion) {
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
         rig.ping(Network(3), gateway);
-        rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
+        rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2, 3]);
     }
     let announcements = [
         arp_announcement(NEW_MAC, GATEWAY_IPV4),
@@ -101,11 +102,11 @@ pub fn deleted_follower_row_is_restored(version: OvnVersion) {
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
         rig.ping(Network(2), gateway);
-        rig.wait_for_bindings(gateway, &[0, 1, 2]);
+        rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2]);
         rig.lab
             .delete_mac_binding(Network(2), &gateway.to_string())
             .unwrap();
-        rig.wait_for_bindings(gateway, &[0, 1, 2]);
+        rig.wait_for_bindings_on_networks(gateway, &[0, 1, 2]);
         rig.ping(Network(2), gateway);
     }
 }
@@ -120,9 +121,9 @@ pub fn source_update_restores_all_follower_rows(version: OvnVersion) {
     // from late replies, leaving fewer for the agent to restore.
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
-    rig.wait_for_bindings(gateway, &all_networks);
+    rig.wait_for_bindings_on_networks(gateway, &all_networks);
     delete_followers_rows(&rig, gateway);
-    rig.wait_for_bindings(gateway, &all_networks);
+    rig.wait_for_bindings_on_networks(gateway, &all_networks);
     let restore_count = |status: &Value| {
         let writes = &status["mirror"]["br-ex"]["counters"]["writes"];
         writes["put_back"].as_u64()

@@ -20,7 +20,7 @@ fn number_after(text: &str, label: &str) -> u64 {
 
 /// Stops ovs-vswitchd from evicting datapath flows on a slow machine, which would lose their
 /// counters.
-pub(crate) fn keep_flows(lab: &Lab) {
+pub(crate) fn disable_flow_eviction(lab: &Lab) {
     let settings = [
         "other_config:max-idle=600000",
         "other_config:min-revalidate-pps=0",
@@ -53,7 +53,7 @@ pub(crate) fn packets(flows: &[String]) -> u64 {
 }
 
 /// Returns the total number of packets processed by the datapath.
-pub(crate) fn lookups(lab: &Lab) -> u64 {
+pub(crate) fn processed_packets(lab: &Lab) -> u64 {
     let text = appctl(lab, &["dpctl/show"]);
     number_after(&text, "lookups: hit:") + number_after(&text, "missed:")
 }

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::ensure;
 use neighsteer_tests::{
-    frames::{Mac, who_has},
+    frames::{Mac, broadcast_arp_request},
     lab::{AgentProcess, BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
     redirects::{self, Failovers},
     rig::{Rig, TIMEOUT, eventually},
@@ -55,15 +55,18 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
             .unwrap(),
     );
     let lab = &rig.lab;
-    counters::keep_flows(lab);
+    counters::disable_flow_eviction(lab);
     // Install ovnkube-node's full flow set, in which the host's Geneve packets bypass conntrack.
     // Then stop the simulated ovnkube-node (the manager) at once. Its periodic flow replacement
     // would add revalidations and delete the datapath flows we are measuring.
     let min_flow_count = 0;
-    lab.manager(lab.manager_flows(min_flow_count).unwrap(), TIMEOUT)
-        .unwrap()
-        .stop()
-        .unwrap();
+    lab.spawn_manager(
+        lab.manager_flows_padded_to(min_flow_count).unwrap(),
+        TIMEOUT,
+    )
+    .unwrap()
+    .stop()
+    .unwrap();
     add_tunnel_peers(lab);
     [false, true].map(|has_agent| measure(&rig, has_agent))
 });
@@ -76,8 +79,8 @@ fn tunnel_peers() -> impl Iterator<Item = Ipv4Addr> {
         .chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
 }
 
-/// Adds the host's neighbour entries and route for the tunnel peers. The host keeps the gateway's
-/// old MAC, as if it had missed the announcement.
+/// Adds the host's neighbour entries and route for the tunnel peers. The entries are permanent, so
+/// the host keeps the gateway's old MAC during the later failover.
 fn add_tunnel_peers(lab: &Lab) {
     let mut lines = vec![
         format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev {BRIDGE}"),
@@ -94,7 +97,7 @@ fn add_tunnel_peers(lab: &Lab) {
 }
 
 fn start_synced_agent(rig: &Rig) -> AgentProcess {
-    let agent = crate::start_steering_agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
+    let agent = crate::start_steering_agent(rig, &[neighsteer_tests::rig::LONG_MIRROR_GRACE_FLAG]);
     rig.wait_until_status("the mirror to sync", |status| {
         status["mirror"][BRIDGE]["synced"] == true
     });
@@ -105,7 +108,7 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     let lab = &rig.lab;
     // The previous run stopped ovn-controller, so let it catch up on that run's announcements.
     lab.sync().unwrap();
-    // Retry, because the insert fails if a router learns the gateway first.
+    // `Failovers::start` inserts rows for the gateway. Retry if a router has learnt it first.
     let failovers = wait_until(TIMEOUT, "every router to have the gateway's MAC", || {
         lab.clear_mac_bindings()?;
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
@@ -148,18 +151,19 @@ fn count_scan_revalidations(lab: &Lab, subnet: u8) -> u64 {
 /// Sends ARP requests between unrelated hosts, and returns the number of upcalls.
 fn count_broadcast_upcalls(lab: &Lab) -> u64 {
     let ip = |host| Ipv4Addr::new(172, 18, 9, host);
-    let request = |host| who_has(Mac([2, 0, 0, 0, 0x0b, host]), ip(host), ip(host + 1));
+    let request =
+        |host| broadcast_arp_request(Mac([2, 0, 0, 0, 0x0b, host]), ip(host), ip(host + 1));
     let send = |count: u64| {
         let frames: Vec<_> = (1..=SENDER_COUNT)
             .cycle()
             .take(count.try_into().unwrap())
             .map(request)
             .collect();
-        let before = counters::lookups(lab);
+        let before = counters::processed_packets(lab);
         lab.send_from_outside(&frames, Duration::from_millis(10))
             .unwrap();
         eventually("the requests to pass through the datapath", || {
-            let packet_count = counters::lookups(lab) - before;
+            let packet_count = counters::processed_packets(lab) - before;
             if packet_count >= count {
                 Ok(())
             } else {

@@ -46,7 +46,8 @@ pub struct Load {
     pub observed: Observed,
     /// Whether the input is incomplete or inconsistent.
     pub is_partial: bool,
-    /// The most expensive frame that must reach the routers, or `None` if none was traced.
+    /// The cost of the most expensive frame that must reach the routers, or `None` if no frame was
+    /// traced.
     pub frames: Option<Cost>,
     /// The most expensive request for a node address. Every router may reply to such a request.
     pub node_request: Option<Cost>,
@@ -180,7 +181,24 @@ impl Meter {
     }
 }
 
+impl<T> Need<T> {
+    /// Returns how many networks can be added before any limit is hit, if that is known.
+    #[must_use]
+    pub const fn spare_networks(&self) -> Option<usize> {
+        self.room
+    }
+}
+
 impl Cost {
+    /// Creates a cost from a resubmit count and the number of routers that can still be added.
+    #[must_use]
+    pub const fn new(resubmits: usize, spare_routers: Option<usize>) -> Self {
+        Self {
+            resubmits,
+            room: spare_routers,
+        }
+    }
+
     fn estimate(routers: usize, localnet_ports: usize) -> Self {
         let localnet_resubmits = localnet_ports.saturating_mul(RESUBMITS_PER_LOCALNET_PORT);
         let resubmits = routers
@@ -193,7 +211,8 @@ impl Cost {
     }
 
     /// Returns how many more routers fit within the resubmit limit, if that is known.
-    const fn spare_routers(self) -> Option<usize> {
+    #[must_use]
+    pub const fn spare_routers(self) -> Option<usize> {
         self.room
     }
 
@@ -265,7 +284,7 @@ impl Load {
             let localnet_resubmits = ports.saturating_mul(RESUBMITS_PER_LOCALNET_PORT);
             if localnet_resubmits > cost.resubmits / 2 {
                 load.localnet_advice = Some(format!(
-                    "{ports} localnet ports account for most of them: {SPREAD_LOCALNETS}"
+                    "{ports} localnet ports account for most of the resubmits: {SPREAD_LOCALNETS}"
                 ));
             }
         }
@@ -293,8 +312,8 @@ impl Load {
             answer,
             summary: self.summary(answer, spare_networks),
             reasons: self.reasons(),
-            step: self.step(answer),
-            addresses_at_once: self.addresses_at_once(),
+            step: self.recommended_step(answer),
+            addresses_at_once: self.max_simultaneous_moves(),
             is_local_gateway: self.setup.is_local_gateway,
             observed: self.observed,
             room: spare_networks,
@@ -316,7 +335,7 @@ impl Load {
 
     /// Returns how many addresses can move at once, given that each one costs a metered packet per
     /// router.
-    fn addresses_at_once(&self) -> Option<usize> {
+    fn max_simultaneous_moves(&self) -> Option<usize> {
         if self.is_steered() {
             return None;
         }
@@ -336,16 +355,16 @@ impl Load {
     ///
     /// Nothing is lost when this request exceeds the limit, but it is a sign that other frames are
     /// close to their limits too.
-    fn limiting_node_request(&self) -> Option<Cost> {
+    fn early_warning_cost(&self) -> Option<Cost> {
         if self.setup.is_local_gateway {
             return None;
         }
         self.node_request
     }
 
-    fn step(&self, answer: Answer) -> Step {
+    fn recommended_step(&self, answer: Answer) -> Step {
         let small_failover_exceeds_meter = self
-            .addresses_at_once()
+            .max_simultaneous_moves()
             .is_some_and(|addresses| addresses < SMALL_FAILOVER_ADDRESSES);
         let needs_healing =
             small_failover_exceeds_meter || self.observed.stale_macs || self.observed.meter_loss;
@@ -369,7 +388,7 @@ impl Load {
         let exceeds_meter = capacity.is_some_and(|capacity| self.routers > capacity);
         let is_near_meter = capacity.is_some_and(|capacity| is_near(self.routers, capacity));
         let is_near_resubmits =
-            is_near_or_over(self.frames) || is_near_or_over(self.limiting_node_request());
+            is_near_or_over(self.frames) || is_near_or_over(self.early_warning_cost());
         // The resubmit limit can only be checked if the cost per router is known.
         let has_unchecked_limit = self.setup.meter == Meter::NotRead
             || self
@@ -398,7 +417,7 @@ impl Load {
             .map(|capacity| capacity.saturating_sub(self.routers));
         self.frames
             .into_iter()
-            .chain(self.limiting_node_request())
+            .chain(self.early_warning_cost())
             .filter_map(|cost| match cost.limit() {
                 Limit::Over => Some(0),
                 _ => cost.spare_routers(),

@@ -2,7 +2,7 @@
 //!
 //! The verdict says whether copying ARP and NDP frames to every gateway router overloads a bridge,
 //! by exceeding either OVN's meter (a packet rate limit) or the limit of 4096 resubmits per frame.
-//! The `room` fields hold the number of networks that can still be added.
+//! It answers the question "does this bridge need steering?"
 
 use super::{Answer, Cost, Load, Meter, Step};
 
@@ -18,10 +18,10 @@ fn traced_load(routers: usize, meter: Meter) -> Load {
     let mut load = Load::estimated(&[(routers, localnet_ports)], is_steered);
     load.is_estimate = false;
     load.setup.meter = meter;
-    load.node_request = Some(Cost {
-        resubmits: routers * REQUEST_RESUBMITS,
-        room: Some(ROUTERS_WITHIN_LIMIT.saturating_sub(routers)),
-    });
+    load.node_request = Some(Cost::new(
+        routers * REQUEST_RESUBMITS,
+        Some(ROUTERS_WITHIN_LIMIT.saturating_sub(routers)),
+    ));
     load
 }
 
@@ -36,7 +36,7 @@ fn default_meter_is_hit_before_resubmit_limit() {
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
         assert_eq!(need.answer, answer, "{need}");
-        assert_eq!(need.room, Some(spare_networks), "{need}");
+        assert_eq!(need.spare_networks(), Some(spare_networks), "{need}");
         assert_eq!(need.routers_within_meter, Some(routers.min(25)));
     }
     let text = traced_load(46, DEFAULT_METER).need().to_string();
@@ -54,7 +54,7 @@ fn burst_size_overrides_rate() {
 fn node_request_over_limit_is_reported_as_harmless() {
     let need = traced_load(46, Meter::Unlimited).need();
     assert_eq!(need.answer, Answer::Soon);
-    assert_eq!(need.room, Some(0));
+    assert_eq!(need.spare_networks(), Some(0));
     assert!(need.to_string().contains("over 4096 resubmit actions"));
     assert_eq!(
         traced_load(101, Meter::Unlimited).need().answer,
@@ -79,11 +79,9 @@ fn unchecked_limit_prevents_all_clear() {
 
 #[test]
 fn steering_is_not_recommended_for_localnet_flood() {
+    let spare_routers = Some(0);
     let load = Load {
-        frames: Some(Cost {
-            resubmits: 4_096,
-            room: Some(0),
-        }),
+        frames: Some(Cost::new(4_096, spare_routers)),
         localnet_advice: Some("move pods".to_owned()),
         ..traced_load(3, DEFAULT_METER)
     };

@@ -10,7 +10,7 @@ use crate::List;
 
 /// Whether `cost` grows with the number of routers. Only then is the spare capacity known.
 const fn grows_with_routers(cost: Cost) -> bool {
-    cost.room.is_some()
+    cost.spare_routers().is_some()
 }
 
 impl Load {
@@ -28,7 +28,9 @@ impl Load {
         match (answer, self.frames.map(Cost::limit)) {
             (Answer::Yes, _) => format!("needs steering{caveat}"),
             (Answer::Soon, _) => format!("needs steering soon{caveat}{room_clause}"),
-            (Answer::No, _) if self.step(answer) == Step::Heal => self.healing_summary(),
+            (Answer::No, _) if self.recommended_step(answer) == Step::Heal => {
+                self.healing_summary()
+            }
             (Answer::No, _) => format!("does not need steering{room_clause}"),
             (Answer::NoCure, _) => {
                 "is over the resubmit limit, and steering does not fix that".to_owned()
@@ -49,9 +51,10 @@ impl Load {
             return "needs healing if pods use an EgressIP or an external gateway".to_owned();
         }
         let has_missed_mac = self.observed.stale_macs || self.observed.meter_loss;
-        match self.addresses_at_once() {
+        match self.max_simultaneous_moves() {
             Some(addresses) if !has_missed_mac => format!(
-                "needs healing if {} or more addresses move at once, and steering if many do",
+                "needs healing if {} or more addresses move at once, and needs steering if many \
+                 addresses move at once",
                 addresses + 1
             ),
             _ => "needs healing: gateway routers have missed a neighbour's MAC".to_owned(),
@@ -61,7 +64,7 @@ impl Load {
     pub(super) fn reasons(&self) -> List<String> {
         let mut reasons = Vec::new();
         if self.is_partial {
-            reasons.push("its files are incomplete, or contradict each other".to_owned());
+            reasons.push("the node's files are incomplete or contradict each other".to_owned());
         }
         if !self.is_steered() {
             if self.observed.meter_loss {
@@ -107,7 +110,7 @@ impl Load {
             "IPv4"
         };
 
-        if let Some(addresses @ 1..) = self.addresses_at_once() {
+        if let Some(addresses @ 1..) = self.max_simultaneous_moves() {
             let noun = if addresses == 1 {
                 "address"
             } else {

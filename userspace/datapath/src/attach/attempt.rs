@@ -138,7 +138,10 @@ impl PendingAttachment<'_> {
                 DatapathError::XdpBusy { interface }
             }
             Some(Errno::ENODEV) => DatapathError::NoInterface { interface },
-            _ => cannot(format!("attach to {interface} ({hook})"))(source),
+            _ => {
+                let add_context = cannot(format!("attach to {interface} ({hook})"));
+                add_context(source)
+            }
         }
     }
 }

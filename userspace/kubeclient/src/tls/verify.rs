@@ -2,6 +2,9 @@
 //!
 //! webpki builds the chain and checks signatures, dates, CA flags, path lengths, purposes and
 //! names. It does not validate trust anchors or check `keyCertSign`, so we do that here.
+//!
+//! webpki rejects some certificates that kubectl accepts, so it is given normalised copies that
+//! omit the parts it would object to.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -150,6 +153,7 @@ impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
+        // `message` is the "to be signed" (TBS) part of a normalised certificate.
         let original = self
             .presented
             .iter()

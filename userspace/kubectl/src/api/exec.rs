@@ -15,7 +15,8 @@ const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const STATUS: u8 = 3;
 /// Maximum number of bytes buffered for each of stderr and the exec status.
-const MAX_DIAGNOSTICS: usize = 16 << 10;
+const MAX_DIAGNOSTICS: usize = 16 * 1024;
+const MIB: usize = 1024 * 1024;
 
 /// The container in which a command runs.
 #[derive(Clone, Debug)]
@@ -155,7 +156,7 @@ impl Api {
             match message.split_first() {
                 Some((&STDOUT, bytes)) => {
                     stdout_len += bytes.len();
-                    if stdout_len > max_mib << 20 {
+                    if stdout_len > max_mib * MIB {
                         let error = format!("the answer is larger than {max_mib} MiB");
                         return Err(Error::other(error));
                     }

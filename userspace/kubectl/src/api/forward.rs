@@ -15,7 +15,7 @@ const ERROR: u8 = 1;
 /// Each port-forward channel starts with the port number, which takes this many bytes.
 const PORT_PREFIX_LEN: usize = 2;
 /// Maximum combined size of the status line and headers, in bytes.
-const MAX_HEAD: usize = 8 << 10;
+const MAX_HEAD_BYTES: usize = 8 * 1024;
 
 impl Api {
     /// Sends a GET to a pod's port, and returns the HTTP status and the body. Fails as soon as the
@@ -74,7 +74,7 @@ fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
 
     let head_len = bytes
         .windows(HEAD_END.len())
-        .take(MAX_HEAD)
+        .take(MAX_HEAD_BYTES)
         .position(|window| window == HEAD_END)?;
     let (head, body) = bytes.split_at(head_len + HEAD_END.len());
     let head = str::from_utf8(head).ok()?.to_ascii_lowercase();

@@ -68,7 +68,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         "a database has no labels: choose nodes with --node"
     );
     let mut collected = collect_files(args)?;
-    print_skipped_paths("warning: not searched", &collected.unsearched_paths, args);
+    print_skipped_paths("warning: not searched", &collected.read_warnings, args);
     if collected.nodes.is_empty() {
         // Before failing, list the logs that were found and the files that could not be read.
         let (report, _) = FilesReport::new(collected);
@@ -143,7 +143,7 @@ fn retain_selected_nodes(collected: &mut CollectedData, args: &Args) -> anyhow::
         .filter(|node| !collected.nodes.contains_key(node));
     let missing = short_list(missing);
     if !missing.is_empty() {
-        print_skipped_paths("not read", &collected.unread_paths, args);
+        print_skipped_paths("not read", &collected.read_errors, args);
         bail!("the files contain no readable database for {missing}");
     }
     collected
@@ -165,7 +165,7 @@ fn retain_selected_nodes(collected: &mut CollectedData, args: &Args) -> anyhow::
     {
         let sources = || collected.nodes.values().flat_map(Node::sources);
         collected
-            .unread_paths
+            .read_errors
             .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
     }
     Ok(())

@@ -41,6 +41,9 @@ use crate::{
     text::{Text, age, full_list, short_list},
 };
 
+/// The exit code of a command that has failed.
+const EXIT_ERROR: u8 = 2;
+
 /// The selected bundles, one per node.
 struct BundleSet {
     input: Input,
@@ -80,7 +83,7 @@ impl BundleSet {
         let search = input.search()?;
         for failure in search.failures {
             let failure = Text::new(failure.to_string());
-            eprintln!("warning: not searched for bundles: {failure}");
+            eprintln!("warning: cannot search for bundles: {failure}");
         }
 
         let mut bundles = BTreeMap::<Text, BundleInfo>::new();
@@ -91,13 +94,15 @@ impl BundleSet {
             let node = Text::new(&bundle.node);
             if let Some(other) = bundles.get(&node) {
                 let paths = full_list([other, &bundle].map(|bundle| bundle.path.display()));
-                bail!("it has several bundles for {node}: choose one with --from, such as {paths}");
+                bail!(
+                    "there are several bundles for {node}: choose one with --from, such as {paths}"
+                );
             }
             bundles.insert(node, bundle);
         }
         let missing = nodes.iter().map(Text::new);
         let missing = short_list(missing.filter(|node| !bundles.contains_key(node)));
-        ensure!(missing.is_empty(), "it has no bundle for {missing}");
+        ensure!(missing.is_empty(), "there is no bundle for {missing}");
 
         let mut unidentified_bundles = BTreeMap::new();
         if nodes.is_empty() {
@@ -348,6 +353,9 @@ fn run_neighsteer(
     }
     let output = child.wait_with_output()?;
     let code = output.status.code().and_then(|code| code.try_into().ok());
-    // A child that was killed by a signal has no code. Use 2, which means that the command failed.
-    Ok((output.stdout, Exit::new(code.unwrap_or(2), output.stderr)))
+    // A child that was killed by a signal has no code.
+    Ok((
+        output.stdout,
+        Exit::new(code.unwrap_or(EXIT_ERROR), output.stderr),
+    ))
 }

@@ -192,12 +192,12 @@ impl Parts {
         let chassis_mappings = external_ids
             .remove("ovn-bridge-mappings")
             .map(|mappings| (Arc::clone(&routers.chassis), mappings));
-        bindings.mappings = Arc::new(chassis_mappings.into_iter().collect());
+        bindings.mappings_by_chassis = Arc::new(chassis_mappings.into_iter().collect());
 
         let source = Source {
             path: path.to_owned(),
-            at_ms: Some(manifest.at_ms),
-            is_cut_off: false,
+            changed_at_ms: Some(manifest.at_ms),
+            is_truncated: false,
         };
         let mut node = Node {
             routers: Some((source.clone(), routers)),

@@ -62,9 +62,9 @@ pub(crate) struct CollectedData {
     pub(crate) nodes: BTreeMap<Text, Node>,
     pub(crate) logs: Vec<HostLog>,
     /// Errors for databases, bundles and archives that could not be read, keyed by path.
-    pub(crate) unread_paths: BTreeMap<Text, Text>,
+    pub(crate) read_errors: BTreeMap<Text, Text>,
     /// Errors for all other files that could not be searched, keyed by path.
-    pub(crate) unsearched_paths: BTreeMap<Text, Text>,
+    pub(crate) read_warnings: BTreeMap<Text, Text>,
 }
 
 /// Accumulates node data from a stream of files.
@@ -77,7 +77,7 @@ pub(crate) struct Collector {
     bundles: BTreeMap<PathBuf, bundle::Parts>,
     dumps: Vec<FlowDump>,
     /// Nodes that have a Node object in a must-gather.
-    listed_nodes: BTreeSet<Text>,
+    node_object_names: BTreeSet<Text>,
     /// The most recent database in which an anonymising tool has replaced values with placeholders.
     /// Such obfuscation also corrupts any archives that contain the database.
     last_obfuscated: PathBuf,
@@ -103,8 +103,8 @@ impl Collector {
         if is_database(&head) || is_named_like_database(path) || (is_explicit && head.is_empty()) {
             self.add_database(path, &mut content, is_explicit);
         } else if let Some(node) = paths::listed_node(path) {
-            if self.listed_nodes.len() < MAX_ITEMS && !text::is_windows_node(content) {
-                self.listed_nodes.insert(Text::new(node));
+            if self.node_object_names.len() < MAX_ITEMS && !text::is_windows_node(content) {
+                self.node_object_names.insert(Text::new(node));
             }
         } else if let Some((dir, part)) = bundle::split_part_path(path) {
             self.add_bundle_part(dir, part, content);
@@ -177,9 +177,9 @@ impl Collector {
                 && (path.is_dir() || (!path.exists() && paths::may_have_databases(path)))
         };
 
-        // A failure that may hide a node's data is a finding ("unread"). Any other is a warning.
+        // A failure that may hide a node's data is an error. Any other is a warning.
         if self.last_obfuscated.starts_with(path) {
-            add_reason(&mut self.collected.unread_paths, path, obfuscation::REASON);
+            add_reason(&mut self.collected.read_errors, path, obfuscation::REASON);
         } else if is_named_like_archive(path) || is_archive_error {
             // Copying through a TTY rewrites line endings, which looks like any other corruption.
             let advice = match error {
@@ -192,14 +192,14 @@ impl Collector {
             || may_link_to_databases()
             || contains_node_data()
         {
-            add_reason(&mut self.collected.unread_paths, path, error);
+            add_reason(&mut self.collected.read_errors, path, error);
         } else {
-            add_reason(&mut self.collected.unsearched_paths, path, error);
+            add_reason(&mut self.collected.read_warnings, path, error);
         }
     }
 
     fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_explicit: bool) {
-        add_reason(&mut self.collected.unread_paths, path, reason);
+        add_reason(&mut self.collected.read_errors, path, reason);
         if !is_explicit && self.unread_archives.len() < MAX_ITEMS {
             self.unread_archives
                 .insert(Text::new(path.to_string_lossy()));
@@ -208,14 +208,15 @@ impl Collector {
 
     /// Records that a directory or archive passed on the command line is empty.
     pub(crate) fn record_empty(&mut self, path: &Path) {
-        add_reason(&mut self.collected.unread_paths, path, "it has no files");
+        add_reason(&mut self.collected.read_errors, path, "it has no files");
     }
 
     fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
         // An unreadable backup or unrelated database is only a warning.
         let is_needed = is_explicit
             || is_named_like_database(path)
-            || !(paths::is_named_like_leftover(path) || paths::is_named_like_other_database(path));
+            || !(paths::is_named_like_backup_or_temp(path)
+                || paths::is_named_like_other_database(path));
         // Keep the start of the file, to check it for obfuscation if parsing fails.
         let start = match obfuscation::read_start(content) {
             Ok(start) => start,
@@ -230,20 +231,20 @@ impl Collector {
             return;
         };
         if !is_needed {
-            add_reason(&mut self.collected.unsearched_paths, path, error);
+            add_reason(&mut self.collected.read_warnings, path, error);
         } else if obfuscation::has_placeholders(&start) {
             path.clone_into(&mut self.last_obfuscated);
-            add_reason(&mut self.collected.unread_paths, path, obfuscation::REASON);
+            add_reason(&mut self.collected.read_errors, path, obfuscation::REASON);
         } else {
-            add_reason(&mut self.collected.unread_paths, path, error);
+            add_reason(&mut self.collected.read_errors, path, error);
         }
     }
 
     fn read_database(&mut self, path: &Path, file: DatabaseFile<impl Read>) -> anyhow::Result<()> {
         let source = |contents: &Contents| Source {
             path: path.to_owned(),
-            at_ms: contents.at_ms,
-            is_cut_off: contents.is_cut_off,
+            changed_at_ms: contents.at_ms,
+            is_truncated: contents.is_cut_off,
         };
         let mut nodes = BTreeMap::<String, Node>::new();
         let is_cut_off = if file.name() == Database::Northbound.name() {
@@ -294,7 +295,7 @@ impl Collector {
     fn finish_bundle(&mut self, dir: &Path, parts: bundle::Parts) {
         let node = parts.finish(dir, &mut self.names);
         if let Err(error) = node.and_then(|(name, node)| self.add_node(&name, node)) {
-            add_reason(&mut self.collected.unread_paths, dir, error);
+            add_reason(&mut self.collected.read_errors, dir, error);
         }
     }
 
@@ -309,7 +310,7 @@ impl Collector {
             .downgrade_unrelated_failures(&self.unread_archives);
         // Add the nodes that have no databases, so that the report shows them as missing.
         if !self.collected.nodes.is_empty() {
-            for node in self.listed_nodes {
+            for node in self.node_object_names {
                 self.collected.nodes.entry(node).or_default();
             }
         }
@@ -335,7 +336,7 @@ impl Collector {
 }
 
 impl CollectedData {
-    /// Moves unrelated archives and obsolete databases from `unread_paths` to `unsearched_paths`,
+    /// Moves unrelated archives and obsolete databases from `read_errors` to `read_warnings`,
     /// since they don't contain node data.
     fn downgrade_unrelated_failures(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
@@ -346,7 +347,7 @@ impl CollectedData {
         };
         // The roots of the must-gathers and sosreports that have yielded node data.
         let reports: BTreeSet<_> = sources().filter_map(paths::report_root).collect();
-        let unrelated = self.unread_paths.extract_if(.., |path, _| {
+        let unrelated = self.read_errors.extract_if(.., |path, _| {
             let is_archive = archives.contains(path);
             let path = Path::new(&**path);
             if !is_archive {
@@ -359,7 +360,7 @@ impl CollectedData {
                 && !paths::may_have_databases(path)
                 && !sources().any(|source| source.starts_with(path))
         });
-        self.unsearched_paths.extend(unrelated);
+        self.read_warnings.extend(unrelated);
     }
 }
 

@@ -14,10 +14,10 @@ impl Interner {
         shared
     }
 
-    /// Splits a gateway router port name such as `rtoe-GR_blue_net_worker-1` into its stem and node
+    /// Splits a gateway router port name such as `rtoe-GR_blue_net_worker-1` into its prefix and node
     /// name. Splitting at the last underscore is safe because Kubernetes names cannot contain one.
     pub(super) fn split_port<'a>(&mut self, port: &'a str) -> Option<(Arc<str>, &'a str)> {
-        let (stem, node) = port.rsplit_once('_')?;
-        Some((self.intern(stem), node))
+        let (name_prefix, node) = port.rsplit_once('_')?;
+        Some((self.intern(name_prefix), node))
     }
 }

@@ -24,8 +24,8 @@ pub(crate) enum NoteKind {
 pub(crate) struct Source {
     pub(crate) path: PathBuf,
     /// Time of the last change, in ms since the epoch.
-    pub(crate) at_ms: Option<i64>,
-    pub(crate) is_cut_off: bool,
+    pub(crate) changed_at_ms: Option<i64>,
+    pub(crate) is_truncated: bool,
 }
 
 /// Everything collected about one node.
@@ -88,19 +88,21 @@ impl Node {
             return Some(missing.to_owned());
         };
         // A southbound database that doesn't list this chassis belongs to another node.
-        if !bindings.mappings.is_empty() && !bindings.mappings.contains_key(&routers.chassis) {
+        if !bindings.mappings_by_chassis.is_empty()
+            && !bindings.mappings_by_chassis.contains_key(&routers.chassis)
+        {
             return Some(name_clash_message(&north.path, &south.path));
         }
 
         // If a database is truncated, its missing last record may have added or deleted one router.
-        let tolerance = if north.is_cut_off || south.is_cut_off {
+        let tolerance = if north.is_truncated || south.is_truncated {
             1
         } else {
             0
         };
-        // Routers are compared by stem: their external port's name without the node suffix.
-        let northbound_routers = routers.stems();
-        let southbound_routers = bindings.routers.stems();
+        // Routers are compared by their external port's name without the node suffix.
+        let northbound_routers = routers.port_prefixes();
+        let southbound_routers = bindings.routers.port_prefixes();
         if northbound_routers
             .symmetric_difference(&southbound_routers)
             .count()
@@ -131,8 +133,10 @@ impl Node {
         if let Some((source, routers)) = &self.routers
             && let Some((other_source, other_routers)) = &other.routers
         {
-            let differ_at_same_time =
-                || source.at_ms == other_source.at_ms && routers.stems() != other_routers.stems();
+            let differ_at_same_time = || {
+                source.changed_at_ms == other_source.changed_at_ms
+                    && routers.port_prefixes() != other_routers.port_prefixes()
+            };
             if routers.chassis != other_routers.chassis || differ_at_same_time() {
                 self.name_clash = Some(sorted_paths(source, other_source));
             }
@@ -142,13 +146,12 @@ impl Node {
             && let Some((source, bindings)) = &self.bindings
             && let Some((other_source, other_bindings)) = &other.bindings
         {
-            // `mappings` has one key for each chassis in the database.
-            let both_list_chassis =
-                !bindings.mappings.is_empty() && !other_bindings.mappings.is_empty();
+            let both_list_chassis = !bindings.mappings_by_chassis.is_empty()
+                && !other_bindings.mappings_by_chassis.is_empty();
             let share_a_chassis = bindings
-                .mappings
+                .mappings_by_chassis
                 .keys()
-                .any(|chassis| other_bindings.mappings.contains_key(chassis));
+                .any(|chassis| other_bindings.mappings_by_chassis.contains_key(chassis));
             if both_list_chassis && !share_a_chassis {
                 self.name_clash = Some(sorted_paths(source, other_source));
             }
@@ -160,7 +163,7 @@ impl Node {
     pub(super) fn merge(&mut self, other: Self) {
         self.detect_name_clash(&other);
 
-        let last_change = |node: &Self| node.sources().map(|source| source.at_ms).max();
+        let last_change = |node: &Self| node.sources().map(|source| source.changed_at_ms).max();
         if last_change(&other) >= last_change(self) {
             self.steered_by_bridge.extend(other.steered_by_bridge);
             self.observed.extend(other.observed);
@@ -196,7 +199,7 @@ fn keep_newer<T>(
     mut other: Option<(Source, T)>,
 ) -> Option<PathBuf> {
     // `None` sorts first, so an undated copy beats a missing one and loses to a dated one.
-    let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.at_ms);
+    let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.changed_at_ms);
     if time(&other) > time(current) {
         std::mem::swap(current, &mut other);
     }

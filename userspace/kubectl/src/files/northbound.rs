@@ -42,14 +42,14 @@ pub(crate) struct Routers {
 }
 
 impl Routers {
-    /// Identifies each router by the stem (the name without the node suffix) of its first external
-    /// port, which OVN-Kubernetes names `rtoe-<router>` ("router to external").
-    pub(crate) fn stems(&self) -> BTreeSet<&str> {
+    /// Returns the name of each router's first external port, without the node suffix.
+    /// OVN-Kubernetes names that port `rtoe-<router>` ("router to external").
+    pub(crate) fn port_prefixes(&self) -> BTreeSet<&str> {
         self.ports
             .values()
             .flatten()
-            .map(|port| &*port.stem)
-            .filter(|stem| stem.starts_with("rtoe-"))
+            .map(|port| &*port.name_prefix)
+            .filter(|name_prefix| name_prefix.starts_with("rtoe-"))
             .collect()
     }
 }
@@ -58,7 +58,7 @@ impl Routers {
 #[derive(Clone)]
 pub(crate) struct Port {
     /// The port name without the node suffix.
-    pub(crate) stem: Arc<str>,
+    pub(crate) name_prefix: Arc<str>,
     /// The network's name in Kubernetes.
     pub(crate) network: Arc<str>,
     pub(crate) vlan: Option<u16>,
@@ -121,7 +121,7 @@ pub(super) fn routers_by_node(
         .map(|port| (&port.name, &port.networks))
         .collect();
     for port in external_ports(&rows) {
-        let Some((stem, node)) = names.split_port(&port.name) else {
+        let Some((name_prefix, node)) = names.split_port(&port.name) else {
             continue;
         };
         let routers = nodes.entry(node.to_owned()).or_insert_with(|| Routers {
@@ -141,7 +141,7 @@ pub(super) fn routers_by_node(
         }
         let physical = names.intern(&port.physical);
         routers.ports.entry(physical).or_default().push(Port {
-            stem,
+            name_prefix,
             network: names.intern(&network_name(port.network.as_deref())),
             vlan: port.vlan,
         });

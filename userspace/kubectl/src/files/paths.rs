@@ -23,7 +23,7 @@ fn normalised_name(path: &Path) -> String {
 }
 
 /// Returns `true` if the file name ends with one of `suffixes`, ignoring compression and partial
-/// download extensions.
+/// download extensions, and the `.tailed` that sosreport adds to a file that it has truncated.
 fn has_suffix(path: &Path, suffixes: &[&str]) -> bool {
     let name = normalised_name(path);
     let ignored_extensions = [
@@ -46,8 +46,9 @@ fn has_suffix(path: &Path, suffixes: &[&str]) -> bool {
 pub(super) fn is_named_like_database(path: &Path) -> bool {
     let words = ["nb", "sb", "nbdb", "sbdb", "ovnnb", "ovnsb"];
     let suffixes = ["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"];
-    let is_renamed_copy =
-        has_suffix(path, &[".db"]) && has_whole_word(path, &words) && !is_named_like_leftover(path);
+    let is_renamed_copy = has_suffix(path, &[".db"])
+        && has_whole_word(path, &words)
+        && !is_named_like_backup_or_temp(path);
     (has_suffix(path, &suffixes) || is_renamed_copy) && !is_named_like_other_database(path)
 }
 
@@ -81,7 +82,7 @@ pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
 }
 
 /// Returns `true` if the name suggests a backup or a temporary file from compaction.
-pub(super) fn is_named_like_leftover(path: &Path) -> bool {
+pub(super) fn is_named_like_backup_or_temp(path: &Path) -> bool {
     name_contains(path, &[".tmp", ".bak", ".backup", ".old", ".orig"])
 }
 

@@ -27,15 +27,15 @@ const MAX_UNDISPUTED: usize = 256;
 /// The MAC bindings of one node.
 #[derive(Default)]
 pub(crate) struct Bindings {
-    /// Addresses bound to more than one MAC, sorted by descending row count so that next hops come
-    /// first.
+    /// Addresses bound to more than one MAC, sorted by descending row count. This puts next hops
+    /// first, because most routers have a row for them.
     pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
     /// Number of addresses omitted from `disputes`.
     pub(crate) omitted_disputes: usize,
     /// Addresses bound to a single MAC, sorted the same way.
     pub(crate) undisputed_macs: Vec<(IpAddr, Mac)>,
     /// `ovn-bridge-mappings`, by chassis.
-    pub(crate) mappings: Arc<BTreeMap<Arc<str>, Arc<str>>>,
+    pub(crate) mappings_by_chassis: Arc<BTreeMap<Arc<str>, Arc<str>>>,
     /// Partial router information from this database, used if the northbound database is missing.
     pub(crate) routers: Routers,
 }
@@ -58,10 +58,10 @@ impl Bindings {
 /// One router's `MAC_Binding` row.
 pub(crate) struct Binding {
     /// The router port name without the node suffix.
-    pub(crate) stem: Arc<str>,
+    pub(crate) name_prefix: Arc<str>,
     pub(crate) mac: Mac,
     /// When OVN last wrote the row, in ms since the epoch, or 0 if unknown.
-    pub(crate) at_ms: i64,
+    pub(crate) written_at_ms: i64,
 }
 
 /// Returns the tables and columns to read from the database file.
@@ -90,16 +90,16 @@ pub(super) fn bindings_by_node(
     {
         let port = format!("rtoe-{router}");
         if is_external_port(&port)
-            && let Some((stem, node)) = names.split_port(&port)
+            && let Some((name_prefix, node)) = names.split_port(&port)
         {
-            let network = names.intern(stem.strip_prefix("rtoe-GR_").unwrap_or("default"));
+            let network = names.intern(name_prefix.strip_prefix("rtoe-GR_").unwrap_or("default"));
             let routers = &mut nodes.entry(node.to_owned()).or_default().routers;
             let ports = routers
                 .ports
                 .entry(DEFAULT_PHYSICAL_NETWORK.into())
                 .or_default();
             ports.push(Port {
-                stem,
+                name_prefix,
                 network,
                 vlan: None,
             });
@@ -125,11 +125,11 @@ pub(super) fn bindings_by_node(
         let mut addresses = addresses_by_node.remove(node).unwrap_or_default();
         addresses.sort_by_key(|(_, rows)| Reverse(rows.len()));
         let ips: Vec<_> = addresses.iter().map(|(address, _)| *address).collect();
-        let router_names = std::iter::empty();
-        bindings.routers.setup = meters.setup_for_routers(router_names, &ips);
+        let no_known_routers = std::iter::empty();
+        bindings.routers.setup = meters.setup_for_routers(no_known_routers, &ips);
 
         bindings.store_addresses(addresses);
-        bindings.mappings = Arc::clone(&mappings);
+        bindings.mappings_by_chassis = Arc::clone(&mappings);
     }
     nodes
 }
@@ -163,11 +163,15 @@ fn bindings_by_address(
         if let Some((port, address)) = key
             && port.contains("rtoe-GR_")
             && let Some(mac) = mac
-            && let Some((stem, node)) = names.split_port(&port)
+            && let Some((name_prefix, node)) = names.split_port(&port)
         {
-            let at_ms = row.integer("timestamp").unwrap_or(0);
+            let written_at_ms = row.integer("timestamp").unwrap_or(0);
             let bindings = addresses.entry((names.intern(node), address)).or_default();
-            bindings.push(Binding { stem, mac, at_ms });
+            bindings.push(Binding {
+                name_prefix,
+                mac,
+                written_at_ms,
+            });
         }
     }
     let mut nodes = BTreeMap::<_, Vec<_>>::new();

@@ -22,7 +22,7 @@ const RESUBMIT_LIMIT_MESSAGE: &str = "over 4096 resubmit actions on bridge";
 #[derive(Default)]
 pub(crate) struct LogSummary {
     /// Number of messages about ARP or NDP frames.
-    pub(crate) neighbour_lines: usize,
+    pub(crate) arp_ndp_lines: usize,
     /// Number of messages about other frames.
     pub(crate) other_lines: usize,
     /// Timestamp of the last message, exactly as it appears in the log.
@@ -78,7 +78,7 @@ pub(super) fn tally_log_messages(
             )
         };
         if frame.trim_end().split(',').any(is_arp_or_ndp) {
-            summary.neighbour_lines += 1;
+            summary.arp_ndp_lines += 1;
         } else {
             summary.other_lines += 1;
         }

@@ -88,7 +88,8 @@ impl Fleet {
         match answer {
             Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid_response),
             Ok((404, _)) => Err(Error::other(
-                "the agent is too old to answer this without permission to create pods/exec",
+                "the agent is too old to answer this over HTTP, so you need permission to create \
+                 pods/exec",
             )),
             Ok((_, body)) => Err(Error::other(String::from_utf8_lossy(&body).trim())),
             Err(refusal @ Error::Forbidden { .. }) => {

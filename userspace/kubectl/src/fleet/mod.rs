@@ -69,8 +69,7 @@ impl Fleet {
         })
     }
 
-    /// Records caveats for a node. They are returned in the coverage of the next
-    /// [`Fleet::query_each`] call to complete.
+    /// Records caveats for a node. The next [`Fleet::query_each`] call to complete returns them.
     pub(crate) fn add_caveats(&self, agent: &Agent, caveats: impl IntoIterator<Item = Text>) {
         self.pending_caveats
             .borrow_mut()
@@ -142,7 +141,7 @@ impl Fleet {
     /// Runs `query` for each agent and passes the responses to `merge` as they arrive.
     ///
     /// Authentication and authorisation errors abort the whole run. Other errors are recorded in
-    /// the returned coverage.
+    /// the returned `Coverage`, which counts the nodes that answered and lists those that did not.
     pub(crate) async fn query_each<'a, T>(
         &self,
         agents: impl IntoIterator<Item = &'a Agent>,

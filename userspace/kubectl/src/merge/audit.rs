@@ -41,8 +41,8 @@ struct Bridge {
 #[derive(PartialEq, Eq)]
 enum FindingGroup {
     Fault,
-    ObservedOnly,
-    WithinLimit,
+    AgentOnlyObserves,
+    WithinResubmitLimit,
 }
 
 impl FindingGroup {
@@ -50,9 +50,9 @@ impl FindingGroup {
         if audit.has_fault {
             Self::Fault
         } else if bridge.steered {
-            Self::WithinLimit
+            Self::WithinResubmitLimit
         } else {
-            Self::ObservedOnly
+            Self::AgentOnlyObserves
         }
     }
 }
@@ -106,7 +106,8 @@ impl Report for AuditReport {
                 (bridge.findings.len() + bridge.findings_left_out).to_string(),
             ]
         });
-        let mut lines = table(&header, header.len(), rows);
+        let visible_columns = header.len();
+        let mut lines = table(&header, visible_columns, rows);
 
         let mut verdicts = Vec::new();
         for (node, _, Bridge { bridge, need, .. }) in self.bridges() {
@@ -120,11 +121,11 @@ impl Report for AuditReport {
         for (group, heading) in [
             (FindingGroup::Fault, "findings:"),
             (
-                FindingGroup::ObservedOnly,
+                FindingGroup::AgentOnlyObserves,
                 "no fault yet, because these agents only observe:",
             ),
             (
-                FindingGroup::WithinLimit,
+                FindingGroup::WithinResubmitLimit,
                 "no fault yet, because no frame exceeds the limit:",
             ),
         ] {

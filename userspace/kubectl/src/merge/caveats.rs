@@ -2,6 +2,7 @@
 //! printed but are not treated as findings.
 
 use neighsteer_contract::{
+    Count,
     audit::Audit,
     incidents::Incidents,
     neighbors::Neighbor,
@@ -16,8 +17,8 @@ use crate::text::{Text, count};
 pub(crate) fn for_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
-        let message = "its problems are unknown: an agent this old lists them only in `neighsteer status` \
-             on the node";
+        let message = "its problems are unknown: the agent is too old to report them, so run \
+             `neighsteer status` on the node";
         caveats.push(message.to_owned());
     }
     for group in status.groups.iter() {
@@ -37,10 +38,12 @@ pub(crate) fn for_status(status: &Status) -> Vec<Text> {
             caveats.push(format!("bridge {bridge}: {warning}"));
         }
     }
-    let skipped_count = status.skipped.0;
+    let Count(skipped_count) = status.skipped;
     if skipped_count > 0 {
         let objects = count(skipped_count, "object");
-        caveats.push(format!("left out: {objects}; see `neighsteer topology`"));
+        caveats.push(format!(
+            "the topology leaves out {objects}; see `neighsteer topology`"
+        ));
     }
     caveats.into_iter().map(Text::new).collect()
 }
@@ -59,11 +62,19 @@ pub(crate) fn for_neighbor(neighbor: &Neighbor) -> Option<Text> {
     let bridge = &neighbor.bridge;
     let routers = neighbor.routers_not_read;
     let text = format!("{bridge}: gateway routers whose rows were not read or compared: {routers}");
-    (routers > 0).then(|| Text::new(text))
+    if routers > 0 {
+        Some(Text::new(text))
+    } else {
+        None
+    }
 }
 
 /// Returns a caveat if the resolver flows are installed but no agent holds the lease.
 pub(crate) fn for_audit(audit: &Audit) -> Option<Text> {
     let text = "no agent holds the resolver's lease, so each follower sends its own requests";
-    (audit.resolver_lease == Some(false)).then(|| Text::new(format!("{}: {text}", audit.bridge)))
+    if audit.resolver_lease == Some(false) {
+        Some(Text::new(format!("{}: {text}", audit.bridge)))
+    } else {
+        None
+    }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
+    Count,
     audit::{Audit, Limit, RESUBMIT_LIMIT},
     doctor::{Check, Verdict},
     dry_run::DryRun,
@@ -60,7 +61,8 @@ struct Bridge {
     limit: Limit,
     /// Number of networks that can be added before hitting the resubmit limit. `None` if unknown or
     /// if the bridge is steered.
-    room: Option<u64>,
+    #[serde(rename = "room")]
+    spare_networks: Option<u64>,
     /// The overall verdict. Not reported by 0.3.0 and earlier, which don't account for OVN's meter.
     need: Option<Need>,
 }
@@ -72,22 +74,26 @@ impl Bridge {
             let resubmits = verdict.resubmits.and_then(|used| used.try_into().ok());
             bridge.resubmits = bridge.resubmits.max(resubmits);
             bridge.limit = verdict.limit;
-            bridge.room = verdict.room.and_then(|room| room.try_into().ok());
+            bridge.spare_networks = verdict
+                .spare_networks()
+                .and_then(|count| count.try_into().ok());
             bridge.need.clone_from(&verdict.need);
         }
         bridge
     }
 
     /// Returns whether the bridge needs steering, if the agent reports that.
-    fn answer(&self) -> Option<Answer> {
+    fn steering_verdict(&self) -> Option<Answer> {
         self.need.as_ref().map(|need| need.answer)
     }
 
     /// Returns how many networks can be added before hitting any limit the agent checks.
     fn overall_headroom(&self) -> Option<u64> {
         match &self.need {
-            Some(need) => need.room.and_then(|room| room.try_into().ok()),
-            None => self.room,
+            Some(need) => need
+                .spare_networks()
+                .and_then(|count| count.try_into().ok()),
+            None => self.spare_networks,
         }
     }
 
@@ -107,7 +113,8 @@ impl Bridge {
             .filter_map(|frame| {
                 let used = u64::from(frame.lookups);
                 let routers = u64::from(frame.routers);
-                (MAX_RESUBMITS.saturating_sub(used) * routers).checked_div(used)
+                let spare_resubmits = MAX_RESUBMITS.saturating_sub(used);
+                (spare_resubmits * routers).checked_div(used)
             });
         let is_near_limit = u64::from(resubmits.unwrap_or(0)) * 100 >= MAX_RESUBMITS * NEAR_PERCENT;
         let min_headroom = headroom_per_frame.min();
@@ -125,13 +132,13 @@ impl Bridge {
         } else {
             Limit::Unknown
         };
-        let room = if is_over_limit { Some(0) } else { min_headroom };
+        let spare_networks = if is_over_limit { Some(0) } else { min_headroom };
         Self {
             bridge: audit.bridge.clone(),
             networks,
             resubmits,
             limit,
-            room,
+            spare_networks,
             need: None,
         }
     }
@@ -180,15 +187,19 @@ impl NodeCheck {
     }
 
     pub(crate) fn add_dry_run(&mut self, run: &DryRun) {
-        // The lists in a dry run are deserialised as their lengths, which `.0` unwraps.
-        let flows = run
-            .bridges
-            .iter()
-            .map(|bridge| bridge.add_flows.0.saturating_add(bridge.delete_flows.0));
-        let static_rows = run.nodes.as_ref().map_or(0, |nodes| nodes.static_rows.0);
+        let flows = run.bridges.iter().map(|bridge| {
+            let Count(added) = bridge.add_flows;
+            let Count(deleted) = bridge.delete_flows;
+            added.saturating_add(deleted)
+        });
+        let Count(binding_rows) = run.bindings;
+        let Count(static_rows) = run
+            .nodes
+            .as_ref()
+            .map_or(Count(0), |nodes| nodes.static_rows);
         self.writes = Some(Writes {
             flows: flows.fold(0, usize::saturating_add),
-            rows: run.bindings.0.saturating_add(static_rows),
+            rows: binding_rows.saturating_add(static_rows),
         });
 
         let mut warn = |text: &str| self.add_warning(format!("dry run: {text}"));
@@ -204,7 +215,8 @@ impl NodeCheck {
             if bridge.waits_for_manager {
                 warn_for_bridge("the agent would wait for the flows of ovnkube-node");
             }
-            // In `auto` mode only 0.3.0 skips neighbours, and that is expected on a large segment.
+            // Release 0.3.0 is the only one that skips neighbours in `auto` mode. That is expected
+            // on a large network, so it needs no warning.
             let is_auto = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
             if bridge.neighbours_left_out > 0 && !is_auto {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
@@ -216,8 +228,9 @@ impl NodeCheck {
                 warn_for_bridge(warning);
             }
         }
-        if run.left_out.0 > 0 {
-            let objects = count(run.left_out.0, "object");
+        let Count(skipped_count) = run.left_out;
+        if skipped_count > 0 {
+            let objects = count(skipped_count, "object");
             warn(&format!(
                 "{objects} would be left out: see `neighsteer topology`"
             ));
@@ -232,7 +245,7 @@ impl NodeCheck {
         let has_verdict = self
             .bridges
             .iter()
-            .any(|bridge| matches!(bridge.answer(), Some(Answer::Yes | Answer::Soon)));
+            .any(|bridge| matches!(bridge.steering_verdict(), Some(Answer::Yes | Answer::Soon)));
         let repeats_verdict =
             move |warning: &Text| has_verdict && self.verdict_warnings.contains(warning);
         self.warnings
@@ -247,7 +260,7 @@ impl NodeCheck {
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
         let need = bridge.and_then(|bridge| bridge.need.as_ref());
         // Versions up to 0.3.0 only check the resubmit limit, so the recommendation uses that.
-        let fallback_step = bridge.and_then(|bridge| match bridge.limit {
+        let fallback_recommendation = bridge.and_then(|bridge| match bridge.limit {
             Limit::Over => Some("steer"),
             Limit::Near => Some("steer-soon"),
             Limit::Steered => Some("steered"),
@@ -262,7 +275,10 @@ impl NodeCheck {
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
-            cell(need.map(verdicts::step_cell).or(fallback_step)),
+            cell(
+                need.map(verdicts::recommendation_cell)
+                    .or(fallback_recommendation),
+            ),
             cell(need.and_then(|need| need.addresses_at_once)),
             verdicts::resubmits_cell(resubmits),
             cell(bridge.and_then(Bridge::overall_headroom)),
@@ -278,8 +294,12 @@ impl CheckReport {
     /// Formats the summary line showing how many nodes need steering.
     fn summary_line(&self, total: &str) -> String {
         let count_nodes = |answer| {
-            let has_answer =
-                |check: &&NodeCheck| check.bridges.iter().any(|bridge| bridge.answer() == answer);
+            let has_answer = |check: &&NodeCheck| {
+                check
+                    .bridges
+                    .iter()
+                    .any(|bridge| bridge.steering_verdict() == answer)
+            };
             self.nodes.values().filter(has_answer).count()
         };
         let needing_steering = count_nodes(Some(Answer::Yes));

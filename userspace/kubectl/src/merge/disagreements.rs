@@ -51,16 +51,16 @@ struct MacUsage {
 
 impl Disagreement {
     /// Groups the `rows` belonging to `ports` by MAC. Returns `None` unless they conflict.
-    /// `ports` is keyed by `stem`, the port name without the node suffix.
+    /// `ports` is keyed by the port name without the node suffix.
     pub(super) fn conflicting_macs(
         ports: &BTreeMap<&str, &Port>,
         rows: &[Binding],
     ) -> Option<Vec<MacHolders>> {
         let mut usage_by_mac = BTreeMap::<Mac, MacUsage>::new();
         for row in rows {
-            if let Some(port) = ports.get(&*row.stem) {
+            if let Some(port) = ports.get(&*row.name_prefix) {
                 let usage = usage_by_mac.entry(row.mac).or_default();
-                usage.newest_ms = usage.newest_ms.max(row.at_ms);
+                usage.newest_ms = usage.newest_ms.max(row.written_at_ms);
                 usage.networks.insert(Text::new(&port.network));
             }
         }

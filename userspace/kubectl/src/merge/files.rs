@@ -62,24 +62,24 @@ struct Bridge {
     limit: Limit,
     /// Number of networks that can be added before hitting the resubmit limit. See `need` for the
     /// headroom across all limits.
-    room: Option<usize>,
+    #[serde(rename = "room")]
+    spare_networks: Option<usize>,
     need: Need<String>,
 }
 
 impl Bridge {
     fn new(bridge: Text, load: &Load) -> Self {
+        let worst_frame_cost = load.frames;
         Self {
             bridge,
             networks: load.routers,
-            resubmits: load
-                .frames
-                .map(|cost| cost.resubmits.min(RESUBMIT_LIMIT.into())),
+            resubmits: worst_frame_cost.map(|cost| cost.resubmits.min(RESUBMIT_LIMIT.into())),
             is_estimate: true,
-            limit: match load.frames.map(Cost::limit) {
+            limit: match worst_frame_cost.map(Cost::limit) {
                 None | Some(Limit::Below) if load.is_steered == Some(true) => Limit::Steered,
                 limit => limit.unwrap_or(Limit::Unknown),
             },
-            room: load.frames.and_then(|cost| cost.room),
+            spare_networks: worst_frame_cost.and_then(Cost::spare_routers),
             need: load.need(),
         }
     }
@@ -102,7 +102,10 @@ impl NodeReport {
         let bindings = node.bindings.as_ref().map(|(_, bindings)| bindings);
         let routers = node.routers.as_ref().map(|(_, routers)| routers);
         let mut report = Self {
-            at_ms: node.sources().filter_map(|source| source.at_ms).max(),
+            at_ms: node
+                .sources()
+                .filter_map(|source| source.changed_at_ms)
+                .max(),
             ..Self::default()
         };
         // Prefer the routers in the northbound database, and fall back to the southbound one.
@@ -116,8 +119,8 @@ impl NodeReport {
 
         // Without a northbound database the chassis is unknown, so use the first mappings.
         let mappings = bindings.and_then(|bindings| match &node.routers {
-            Some(_) => bindings.mappings.get(&routers.chassis),
-            None => bindings.mappings.values().next(),
+            Some(_) => bindings.mappings_by_chassis.get(&routers.chassis),
+            None => bindings.mappings_by_chassis.values().next(),
         });
         let is_partial = database_problem.is_some();
         let bridges = ports_by_bridge(routers, bindings, mappings, is_partial);
@@ -136,9 +139,8 @@ impl NodeReport {
             // VLANs.
             let mut ports_by_vlan = BTreeMap::<_, BTreeMap<_, _>>::new();
             for port in ports {
-                // A stem is a port name without the node suffix.
-                let ports_by_stem = ports_by_vlan.entry(port.vlan).or_default();
-                ports_by_stem.insert(&*port.stem, port);
+                let ports_by_prefix = ports_by_vlan.entry(port.vlan).or_default();
+                ports_by_prefix.insert(&*port.name_prefix, port);
             }
             // `disputes` holds the rows of each address that has more than one MAC.
             for (address, rows) in bindings.iter().flat_map(|bindings| &bindings.disputes) {
@@ -165,7 +167,7 @@ impl NodeReport {
                 .iter()
                 .any(|disagreement| disagreement.bridge == bridge);
             load.observed.resubmit_limit |=
-                logs.iter().any(|(_, summary)| summary.neighbour_lines > 0);
+                logs.iter().any(|(_, summary)| summary.arp_ndp_lines > 0);
             report.bridges.push(Bridge::new(bridge, &load));
         }
 
@@ -201,12 +203,11 @@ impl NodeReport {
                 bindings.omitted_disputes
             )));
         }
+        // Only OVN's meter limits how many addresses can move at once.
+        let is_limited_by_meter = |bridge: &Bridge| bridge.need.addresses_at_once.is_some();
         if let Some((_, routers)) = &node.routers
             && routers.setup.is_meter_assumed
-            && self
-                .bridges
-                .iter()
-                .any(|bridge| bridge.need.addresses_at_once.is_some())
+            && self.bridges.iter().any(is_limited_by_meter)
         {
             self.warnings.push(Text::new(
                 "its bundle lacks OVN's meter, so the default OVN-Kubernetes rate is assumed",
@@ -290,18 +291,18 @@ fn ports_by_bridge<'a>(
     if is_partial {
         // The northbound file may be the incomplete one, so add routers that only appear in the
         // southbound database.
-        let known_stems = routers.stems();
+        let known_prefixes = routers.port_prefixes();
         for (physical_network, ports) in bindings
             .into_iter()
             .flat_map(|bindings| &bindings.routers.ports)
         {
-            let southbound_has_more_routers = ports.len() > known_stems.len();
+            let southbound_has_more_routers = ports.len() > known_prefixes.len();
             if !southbound_has_more_routers {
                 continue;
             }
             for port in ports
                 .iter()
-                .filter(|port| !known_stems.contains(&*port.stem))
+                .filter(|port| !known_prefixes.contains(&*port.name_prefix))
             {
                 bridges
                     .entry(bridge_name(mappings, physical_network))
@@ -348,7 +349,7 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
         )))
     };
     [
-        message(summary.neighbour_lines, "ARP or NDP"),
+        message(summary.arp_ndp_lines, "ARP or NDP"),
         message(summary.other_lines, "other frames"),
     ]
 }
@@ -356,7 +357,7 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
 impl FilesReport {
     pub(crate) fn new(collected: CollectedData) -> (Self, Coverage) {
         let mut report = Self {
-            unread: collected.unread_paths,
+            unread: collected.read_errors,
             ..Self::default()
         };
         let mut coverage = Coverage {
@@ -370,7 +371,7 @@ impl FilesReport {
             summary,
         } in &collected.logs
         {
-            report.has_logged_loss |= summary.neighbour_lines > 0;
+            report.has_logged_loss |= summary.arp_ndp_lines > 0;
             if let Some(node) = host
                 .as_ref()
                 .filter(|host| collected.nodes.contains_key(host))
@@ -387,7 +388,7 @@ impl FilesReport {
 
         for (name, node) in &collected.nodes {
             coverage.add_caveats(name, node.notes.keys().cloned());
-            for source in node.sources().filter(|source| source.is_cut_off) {
+            for source in node.sources().filter(|source| source.is_truncated) {
                 let caveat = format!(
                     "{} is cut off: its last record is dropped",
                     source.path.display()
@@ -425,19 +426,14 @@ impl FilesReport {
     fn rows(&self) -> Vec<Vec<String>> {
         // A row of `COLUMNS` in which only the name and the error count are known.
         let unknown_row = |name: &str, errors: usize| {
-            [
-                name,
-                "-",
-                "-",
-                "unknown",
-                "-",
-                "-",
-                "-",
-                &errors.to_string(),
-                "0",
-            ]
-            .map(str::to_owned)
-            .to_vec()
+            let cells = COLUMNS.map(|column| match column {
+                "NODE" => name.to_owned(),
+                "STEP" => "unknown".to_owned(),
+                "ERRORS" => errors.to_string(),
+                "WARNINGS" => "0".to_owned(),
+                _ => "-".to_owned(),
+            });
+            cells.to_vec()
         };
         let mut rows = Vec::new();
         for (name, node) in &self.nodes {
@@ -449,10 +445,10 @@ impl FilesReport {
                     name.to_string(),
                     bridge.bridge.to_string(),
                     bridge.networks.to_string(),
-                    verdicts::step_cell(&bridge.need).to_owned(),
+                    verdicts::recommendation_cell(&bridge.need).to_owned(),
                     cell(bridge.need.addresses_at_once),
                     verdicts::estimated_resubmits_cell(bridge.resubmits),
-                    cell(bridge.need.room),
+                    cell(bridge.need.spare_networks()),
                     node.errors.len().to_string(),
                     node.warnings.len().to_string(),
                 ]);
@@ -485,7 +481,8 @@ impl FilesReport {
 
 impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let mut lines = table(&COLUMNS, COLUMNS.len(), self.rows().into_iter());
+        let visible_columns = COLUMNS.len();
+        let mut lines = table(&COLUMNS, visible_columns, self.rows().into_iter());
         let count_nodes = |answer| {
             self.nodes
                 .values()

@@ -150,12 +150,8 @@ impl Merger {
     }
 
     pub(crate) fn add(&mut self, node: &Text, answer: contract::Incidents) {
-        let contract::Incidents {
-            open: open_incidents,
-            over: resolved_incidents,
-            left_out: untracked_count,
-            ..
-        } = answer;
+        let untracked_count = answer.left_out;
+        let (open_incidents, resolved_incidents) = answer.into_open_and_resolved();
         if untracked_count > 0 {
             self.untracked.insert(node.clone(), untracked_count);
         }

@@ -42,7 +42,7 @@ impl NodeStatus {
         let problems = status
             .problems
             .iter()
-            .flat_map(|problems| &problems.kept)
+            .flat_map(|truncated_list| &truncated_list.kept)
             .filter(|problem| !problem.is_incident);
         Self {
             problems: problems

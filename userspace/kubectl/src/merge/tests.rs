@@ -8,11 +8,10 @@ use crate::text::Text;
 
 const NOW_MS: i64 = 2;
 
-/// Builds an incident. The subject's length serves as an arbitrary start time that varies.
-fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
+fn incident(cause: &str, bridge: &str, subject: &str, since_ms: i64) -> Value {
     json!({
         "cause": cause, "bridge": bridge, "subject": subject, "what": cause, "effect": "", "advice": "",
-        "since_ms": subject.len(), "figures": {"networks": ["shop/blue"]},
+        "since_ms": since_ms, "figures": {"networks": ["shop/blue"]},
     })
 }
 
@@ -23,21 +22,26 @@ fn merge_incidents<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value
         let answer = from_value(json!({"open": [incident], "left_out": 0})).unwrap();
         merger.add(&Text::new(node.to_string()), answer);
     }
-    to_value(merger.finish(0)).unwrap()["open"].take()
+    let now_ms = 0;
+    to_value(merger.finish(now_ms)).unwrap()["open"].take()
 }
 
 #[test]
 fn incidents_merge_regardless_of_response_order() {
+    let early_ms = 8;
+    let later_ms = 14;
+    let latest_ms = 17;
     let nodes = [
-        incident("old-mac", "br-ex", "10.0.0.9"),
-        incident("address-disputed", "br-ex", "10.0.0.9"),
-        incident("node-address-taken", "br-ex", "10.0.0.9"),
-        incident("scan", "br-ex", "rtoe-GR_blue_3"),
-        incident("scan", "br-ex", "rtoe-GR_blue_four"),
-        // These two stay separate: one is on another segment, and the other has no matching
-        // duplicate address.
-        incident("address-disputed", "br-ex1", "10.0.0.9"),
-        incident("old-mac", "br-ex", "10.0.0.1"),
+        // An `old-mac` incident is merged into a conflict over the same address.
+        incident("old-mac", "br-ex", "10.0.0.9", early_ms),
+        incident("address-disputed", "br-ex", "10.0.0.9", early_ms),
+        incident("node-address-taken", "br-ex", "10.0.0.9", early_ms),
+        incident("scan", "br-ex", "rtoe-GR_blue_3", later_ms),
+        incident("scan", "br-ex", "rtoe-GR_blue_4", latest_ms),
+        // These two stay separate: one is on another bridge, and no node reports a conflict over
+        // the other's address.
+        incident("address-disputed", "br-ex1", "10.0.0.9", early_ms),
+        incident("old-mac", "br-ex", "10.0.0.1", early_ms),
     ];
     let open = merge_incidents(nodes.iter().enumerate());
     assert_eq!(open, merge_incidents(nodes.iter().enumerate().rev()));
@@ -65,14 +69,20 @@ fn mac_mismatch_is_a_finding_only_on_gateway_routers() {
             "is_disputed": false, "routers": 0, "others": 0,
         })
     };
-    // Node b has seen the new MAC last. Each case sets the last frame and one field on node a:
-    // `routers` counts routers that match that frame, and `others` counts those that don't.
+    // The most recent frame, on node b, has the new MAC. The cases describe node a, whose last
+    // frame had `frame_mac`.
     for (frame_mac, field, value, is_finding) in [
+        // No router uses the old MAC.
         (old_mac, "routers", json!(0), false),
+        // Only the host's neighbour table has the old MAC.
         (new_mac, "host", json!(old_mac), false),
+        // Three routers use a MAC other than the old one.
         (old_mac, "others", json!(3), false),
+        // Three routers use the old MAC.
         (old_mac, "routers", json!(3), true),
+        // Three routers use a MAC other than the new one.
         (new_mac, "others", json!(3), true),
+        // The source's binding has the old MAC.
         (new_mac, "source", json!(old_mac), true),
     ] {
         let mut view_of_a = view(frame_mac, NOW_MS - 1);

@@ -28,7 +28,7 @@ pub(super) const COLUMNS: [&str; 9] = [
 ];
 
 /// Formats the `STEP` column.
-pub(super) fn step_cell<T>(need: &Need<T>) -> &'static str {
+pub(super) fn recommendation_cell<T>(need: &Need<T>) -> &'static str {
     match need.answer {
         Answer::Yes => "steer",
         Answer::Soon => "steer-soon",

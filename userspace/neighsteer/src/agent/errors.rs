@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 /// Joins an error and its sources into one line, skipping any source that is already part of the
 /// message.
 #[must_use]
-pub fn chain(error: &dyn std::error::Error) -> String {
+pub fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

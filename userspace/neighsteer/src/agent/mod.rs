@@ -17,16 +17,16 @@ pub mod model;
 pub mod monitor;
 pub mod process;
 pub mod state;
+pub(crate) mod static_str;
 pub mod steering;
 pub(crate) mod tasks;
-pub(crate) mod word;
 mod write_rate;
 
 pub(crate) use config::Config;
 pub use config::{Connection, MirrorTo, NodeConfig};
 pub use dpu::host_agent::interfaces as observed_interfaces;
 pub(crate) use driver::run_with;
-pub use errors::chain;
+pub use errors::format_error_chain;
 pub use mode::{HostConfig, ModeError, NodeMode};
 
 #[cfg(not(without_released))]

@@ -31,20 +31,31 @@ pub struct DesiredBridge {
     /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes
     /// must not manage the bridge.
     pub alone: bool,
-    /// Whether gateway routers have their first external port on the bridge.
+    /// Whether gateway routers have their first external port on the bridge. A router has a second
+    /// one only if the node has an egress-gateway bridge.
     pub has_routers: bool,
 }
 
 impl DesiredBridge {
+    /// Whether `--flows complete` is set.
+    pub(crate) const fn is_complete_mode(&self) -> bool {
+        self.alone
+    }
+
+    /// Whether the default network's router uses the bridge. OVN-Kubernetes sets no-flood flags
+    /// only on such bridges.
+    pub(crate) const fn carries_default_network(&self) -> bool {
+        self.plan.shares_no_flood
+    }
+
     /// Whether the default network's router has its second external port on the bridge.
     pub(crate) const fn is_egress_gateway(&self) -> bool {
-        // `shares_no_flood` is set on the bridges that the default network's router uses.
-        self.plan.shares_no_flood && !self.has_routers
+        self.carries_default_network() && !self.has_routers
     }
 
     /// Whether OVN-Kubernetes could steer the bridge: it has gateway routers, or is the
     /// egress-gateway bridge.
-    pub(crate) const fn may_be_taken_over(&self) -> bool {
+    pub(crate) const fn may_be_steered_by_ovnkube(&self) -> bool {
         self.has_routers || self.is_egress_gateway()
     }
 }

@@ -127,7 +127,8 @@ enum Command {
     ///
     /// The comparison assumes that steering is on. This command reads flows (with any cookie), port
     /// flags, the forwarding table and addresses of every bridge that gateway routers share. It
-    /// traces the fields of four frames. It sends, learns and changes nothing.
+    /// also traces how the bridge would handle unicast and broadcast ARP, and unicast and multicast
+    /// Neighbor Advertisements. It sends, learns and changes nothing.
     ///
     /// A finding is a rule of OKEP-6691 that does not hold, a flow that hands neighbour or
     /// multicast traffic to several gateway routers, or a frame that needs more than Open vSwitch's
@@ -135,16 +136,17 @@ enum Command {
     Audit(commands::audit::AuditArgs),
     /// Show what happens to a frame: the classifier's decision and the flows that it matches
     ///
-    /// Supply the frame as hex, as a capture, or as a neighbour's message. Open vSwitch gets the
-    /// fields of the frame and never the frame itself: nothing is sent, learned or changed. The
-    /// output lists the parts of the frame that have no OpenFlow field. The exit code is 1 if the
-    /// decision and the flows disagree.
+    /// Supply the frame as hex or as a capture, or build one with a flag such as --arp-reply. Open
+    /// vSwitch gets the fields of the frame and never the frame itself: nothing is sent, learned or
+    /// changed. The output lists the parts of the frame that have no OpenFlow field. The exit code
+    /// is 1 if the decision and the flows disagree.
     Trace(Box<commands::trace::TraceArgs>),
     /// Say why a network, gateway router or pod cannot reach an address
     ///
-    /// This command follows the path to the address and back: route, the host on the wire, the
-    /// router's binding, the bridge's forwarding table, its flows. It stops at the first thing that
-    /// is wrong, and says what to do. Open incidents about the address are always listed.
+    /// This command follows the path to the address and back. It checks the route, whether the
+    /// neighbour answers, the router's binding, and the bridge's forwarding table and flows. It
+    /// stops at the first thing that is wrong, and says what to do. Open incidents about the
+    /// address are always listed.
     Why(Box<commands::why::WhyArgs>),
     /// Check that this node has what the agent needs
     ///
@@ -166,7 +168,7 @@ enum Command {
     /// overrides the environment, and the environment overrides the file. The agent rereads the
     /// file on SIGHUP.
     Config(commands::config::ConfigArgs),
-    /// Remove neighsteer's flows, flags, entries, programs and pins
+    /// Remove neighsteer's flows, port flags, FDB entries, static bindings and eBPF programs
     Cleanup(commands::cleanup::CleanupArgs),
     /// Print the version and the commit
     Version,
@@ -226,7 +228,10 @@ pub fn main_with_commit(commit: Option<&str>) -> ExitCode {
 }
 
 fn report_error(error: &anyhow::Error) -> ExitCode {
-    print_to_stderr(&format!("error: {}", crate::agent::chain(error.as_ref())));
+    print_to_stderr(&format!(
+        "error: {}",
+        crate::agent::format_error_chain(error.as_ref())
+    ));
     ExitCode::from(2)
 }
 

@@ -157,8 +157,8 @@ impl CoveredPorts {
 
     /// See [`Self::on_batch_applied`].
     #[deprecated(note = "renamed to `on_batch_applied`")]
-    pub fn reached(&mut self, conditions: u64) -> bool {
-        self.on_batch_applied(conditions)
+    pub fn reached(&mut self, generation: u64) -> bool {
+        self.on_batch_applied(generation)
     }
 
     /// See [`Self::has_all_rows`].
@@ -195,8 +195,8 @@ impl HostSide {
 
     /// See [`Self::queue_rereads`].
     #[deprecated(note = "renamed to `queue_rereads`")]
-    pub fn read_again(&mut self, plain: bool) -> bool {
-        self.queue_rereads(plain)
+    pub fn read_again(&mut self, include_non_switch_interfaces: bool) -> bool {
+        self.queue_rereads(include_non_switch_interfaces)
     }
 
     /// See [`Self::on_links_changed`].

@@ -137,5 +137,5 @@ pub async fn refuse_managed(
     config: &AgentConfig,
     switch: &Switch,
 ) -> Result<(), Managed> {
-    reconcile::ensure_unmanaged(model, &config.to_config(), switch).await
+    reconcile::reject_complete_flows_on_managed_bridges(model, &config.to_config(), switch).await
 }

@@ -16,6 +16,8 @@ pub(crate) mod root {
 }
 
 pub(crate) mod agent {
+    pub use crate::agent::errors::format_error_chain as chain;
+
     /// The legacy API for ARP and NDP packet-ins. The agent no longer uses it.
     pub mod questions {
         use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
@@ -305,7 +307,8 @@ pub(crate) mod monitor {
             self.apply_switch_stats(stats, rows);
         }
 
-        /// Records the gateway routers that a traced fan-out missed, replacing the previous result.
+        /// Records which gateway routers a trace did not reach, although the frame should be copied
+        /// to all of them. Replaces the previous result.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn measured(&mut self, missed: MissedRouters) {
             self.set_missed_routers(missed);

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    agent::{clock::Clock, errors::chain, tasks::propagate_panic},
+    agent::{clock::Clock, errors::format_error_chain, tasks::propagate_panic},
     openflow::{FrameWatch, Switch, SwitchError},
     plan::{CONTROLLER_ID, INGRESS_CONTROLLER_ID},
     relay::{Inbox, Offer, RequestsByPort},
@@ -166,12 +166,12 @@ impl Listener {
                     }
                     failures = 0;
                     let Err(error) = self.listen(requests, ingress).await;
-                    tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
+                    tracing::debug!(%bridge, error = %format_error_chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
                 Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
                     is_down = true;
-                    tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: replies are not relayed to followers");
+                    tracing::warn!(%bridge, error = %format_error_chain(&error), "no OpenFlow connection for packet-ins: replies are not relayed to followers");
                     self.report_connected(false).await;
                 }
                 Err(_) => {}

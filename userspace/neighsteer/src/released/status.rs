@@ -12,8 +12,8 @@ use crate::{
         NodeMode,
         api::{agent_status as live, metrics::Samples},
         bindings::node_ips::NodeBindingsStatus,
+        static_str::{self, StaticStr},
         steering::BridgeSteering,
-        word::{self, Word},
     },
     incidents::Incident,
     mirror,
@@ -28,8 +28,8 @@ use crate::{
 #[serde(default)]
 #[expect(missing_docs, reason = "documented at the live type")]
 pub struct AgentStatus {
-    #[serde(deserialize_with = "word::one")]
-    pub version: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub version: StaticStr,
     pub node: String,
     pub ovn_version: Option<String>,
     #[serde(deserialize_with = "or_default")]
@@ -38,8 +38,8 @@ pub struct AgentStatus {
     pub steering_gate: bool,
     pub paused: bool,
     pub settled: bool,
-    #[serde(deserialize_with = "word::keys")]
-    pub databases: BTreeMap<Word, DatabaseStatus>,
+    #[serde(deserialize_with = "static_str::keys")]
+    pub databases: BTreeMap<StaticStr, DatabaseStatus>,
     pub groups: Vec<GroupStatus>,
     pub skipped: Vec<Skipped>,
     pub datapath: Vec<DatapathStatus>,

@@ -15,7 +15,7 @@ use tokio::{
 use crate::{
     SwitchError,
     pipeline_flow::PipelineEvent,
-    wire::{Message, Received, Request, Unwritable, Version},
+    wire::{EncodeError, Message, Received, Request, Version},
 };
 
 /// Buffer space reserved for each read, in bytes: enough for the longest OpenFlow message.
@@ -142,7 +142,7 @@ impl Session {
     fn queue(&mut self, request: Request<'_>, xid: u32) -> Result<(), SwitchError> {
         request
             .encode(self.version, xid, &mut self.outgoing)
-            .map_err(|Unwritable(part)| SwitchError::Unwritable {
+            .map_err(|EncodeError(part)| SwitchError::Unwritable {
                 bridge: self.bridge.clone(),
                 part,
             })

@@ -13,7 +13,7 @@ use super::{
     meter::{put_controller, read_controller},
     padding,
     reader::{Reader, WireError},
-    writer::{Unwritable, with_length},
+    writer::{EncodeError, with_length},
 };
 use crate::{Action, ExtraAction, Lease};
 
@@ -57,7 +57,7 @@ pub(super) fn put_actions(
     actions: &[Action],
     is_lasting: bool,
     to: &mut BytesMut,
-) -> Result<(), Unwritable> {
+) -> Result<(), EncodeError> {
     if actions.is_empty() {
         return Ok(());
     }
@@ -113,7 +113,7 @@ pub(super) fn put_metered_controller(
     max_len: u16,
     meter: u32,
     to: &mut BytesMut,
-) -> Result<(), Unwritable> {
+) -> Result<(), EncodeError> {
     with_length(to, |to| {
         to.put_u16(EXPERIMENTER);
         to.put_u16(0); // length, filled in by `with_length`
@@ -124,11 +124,11 @@ pub(super) fn put_metered_controller(
 }
 
 /// Appends an [`Action::Other`], whose text must be an [`ExtraAction`] or a [`Lease`].
-fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwritable> {
+fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), EncodeError> {
     if let Some(action) = ExtraAction::parse(text) {
-        return put_extra(action, to);
+        return put_extra_action(action, to);
     }
-    let lease = Lease::parse(text).ok_or_else(|| Unwritable(text.to_owned()))?;
+    let lease = Lease::parse(text).ok_or_else(|| EncodeError(text.to_owned()))?;
     // A lasting lease needs one `learn` for each value of the VLAN priority (PCP) bit.
     let pcp_bits: &[_] = if is_lasting {
         &[Some(0), Some(1)]
@@ -146,7 +146,7 @@ fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwr
     Ok(())
 }
 
-pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
+pub(super) fn put_extra_action(action: ExtraAction, to: &mut BytesMut) -> Result<(), EncodeError> {
     match action {
         ExtraAction::All => put_output(ALL, to),
         ExtraAction::Exit => {
@@ -175,7 +175,7 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
         }
         // A `learn` without fields. When this flow is deleted, Open vSwitch also deletes the flows
         // with this table and cookie.
-        ExtraAction::Owns(table, cookie) => {
+        ExtraAction::OwnsFlows(table, cookie) => {
             to.put_u16(EXPERIMENTER);
             to.put_u16(32); // length
             let hard_timeout = 0;
@@ -192,7 +192,11 @@ fn put_output(port: u32, to: &mut BytesMut) {
     to.put_bytes(0, 8); // max_len and padding
 }
 
-pub(super) fn put_set_field(field: u32, value: &[u8], to: &mut BytesMut) -> Result<(), Unwritable> {
+pub(super) fn put_set_field(
+    field: u32,
+    value: &[u8],
+    to: &mut BytesMut,
+) -> Result<(), EncodeError> {
     with_length(to, |to| {
         to.put_u16(SET_FIELD);
         to.put_u16(0); // length, filled in by `with_length`
@@ -347,7 +351,7 @@ fn read_clone(body: &[u8]) -> Option<Action> {
     let clone = ExtraAction::CloneResubmits([first_table, second_table]);
     // Re-encode the action to check that the clone contains nothing else.
     let mut reencoded = BytesMut::new();
-    put_extra(clone, &mut reencoded).ok()?;
+    put_extra_action(clone, &mut reencoded).ok()?;
     if reencoded.ends_with(body) {
         Some(clone.into())
     } else {

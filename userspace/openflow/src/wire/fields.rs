@@ -13,7 +13,7 @@ use bytes::{BufMut, BytesMut};
 use super::{
     padding,
     reader::{Reader, WireError},
-    writer::{Unwritable, with_length},
+    writer::{EncodeError, with_length},
 };
 use crate::{
     Mac, Match, OfPort, Port, Protocol,
@@ -107,8 +107,8 @@ pub(super) fn reserved_port_name(number: u32) -> Option<&'static str> {
 
 /// Appends a match and its padding, and returns the length without the padding. Each field comes
 /// after its prerequisites.
-pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwritable> {
-    put_match_with(matches, None, &[], to)
+pub(super) fn put_match(matches: &Match, buffer: &mut BytesMut) -> Result<u16, EncodeError> {
+    put_match_with(matches, None, &[], buffer)
 }
 
 /// Like [`put_match`], but uses `tci` instead of `dl_vlan` and appends the pre-encoded
@@ -117,12 +117,12 @@ pub(super) fn put_match_with(
     matches: &Match,
     tci: Option<Tci>,
     extra_fields: &[u8],
-    to: &mut BytesMut,
-) -> Result<u16, Unwritable> {
-    fn put<const N: usize>(to: &mut BytesMut, header: u32, value: Option<[u8; N]>) {
+    buffer: &mut BytesMut,
+) -> Result<u16, EncodeError> {
+    fn put<const N: usize>(buffer: &mut BytesMut, header: u32, value: Option<[u8; N]>) {
         if let Some(value) = value {
-            to.put_u32(header);
-            to.put_slice(&value);
+            buffer.put_u32(header);
+            buffer.put_slice(&value);
         }
     }
     if let Some(unsupported) = matches
@@ -130,48 +130,56 @@ pub(super) fn put_match_with(
         .iter()
         .find(|field| field.as_ref() != MULTICAST)
     {
-        return Err(Unwritable(unsupported.to_string()));
+        return Err(EncodeError(unsupported.to_string()));
     }
 
     let ethertype = matches.protocol.map(Protocol::ethertype);
     let vlan = matches.dl_vlan.map(|vlan| VLAN_PRESENT | vlan);
     let is_icmpv6 = matches.protocol == Some(Protocol::Icmp6);
-    let length = with_length(to, |to| {
-        to.put_u16(MATCH_OXM);
-        to.put_u16(0); // length, filled in by `with_length`
+    let length = with_length(buffer, |buffer| {
+        buffer.put_u16(MATCH_OXM);
+        buffer.put_u16(0); // length, filled in by `with_length`
         let in_port = matches.in_port.map(|port| port_number(port).to_be_bytes());
-        put(to, IN_PORT, in_port);
-        put(to, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
-        put(to, ETH_DST, matches.dl_dst.map(|mac| mac.0));
+        put(buffer, IN_PORT, in_port);
+        put(buffer, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
+        put(buffer, ETH_DST, matches.dl_dst.map(|mac| mac.0));
         if matches.other.contains(MULTICAST) {
-            put(to, ETH_DST_MASKED, Some(MULTICAST_VALUE_AND_MASK));
+            put(buffer, ETH_DST_MASKED, Some(MULTICAST_VALUE_AND_MASK));
         }
-        put(to, ETH_SRC, matches.dl_src.map(|mac| mac.0));
-        put(to, ETH_TYPE, ethertype.map(u16::to_be_bytes));
+        put(buffer, ETH_SRC, matches.dl_src.map(|mac| mac.0));
+        put(buffer, ETH_TYPE, ethertype.map(u16::to_be_bytes));
         match tci {
             Some(Tci { value, mask }) => {
-                to.put_u32(VLAN_TCI_MASKED);
-                to.put_u16(value);
-                to.put_u16(mask);
+                buffer.put_u32(VLAN_TCI_MASKED);
+                buffer.put_u16(value);
+                buffer.put_u16(mask);
             }
-            None => put(to, VLAN_VID, vlan.map(u16::to_be_bytes)),
+            None => put(buffer, VLAN_VID, vlan.map(u16::to_be_bytes)),
         }
         if is_icmpv6 {
-            put(to, IP_PROTO, Some([ICMPV6 as u8]));
+            put(buffer, IP_PROTO, Some([ICMPV6 as u8]));
         }
-        put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
-        put(to, ARP_SPA, matches.arp_spa.map(|address| address.octets()));
-        put(to, ARP_TPA, matches.arp_tpa.map(|address| address.octets()));
-        put(to, ICMPV6_TYPE, matches.icmpv6_type.map(|kind| [kind]));
+        put(buffer, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
         put(
-            to,
+            buffer,
+            ARP_SPA,
+            matches.arp_spa.map(|address| address.octets()),
+        );
+        put(
+            buffer,
+            ARP_TPA,
+            matches.arp_tpa.map(|address| address.octets()),
+        );
+        put(buffer, ICMPV6_TYPE, matches.icmpv6_type.map(|kind| [kind]));
+        put(
+            buffer,
             ND_TARGET,
             matches.nd_target.map(|address| address.octets()),
         );
-        to.put_slice(extra_fields);
+        buffer.put_slice(extra_fields);
         Ok(())
     })?;
-    to.put_bytes(0, padding(length.into()));
+    buffer.put_bytes(0, padding(length.into()));
     Ok(length)
 }
 
@@ -184,7 +192,8 @@ pub(super) fn read_match(reader: &mut Reader<'_>) -> Result<Match, WireError> {
 pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>, WireError> {
     let kind = reader.u16()?;
     let length = reader.u16()?;
-    let body = reader.sub_reader("a match", length, 4)?;
+    let header_len = 4;
+    let body = reader.sub_reader("a match", length, header_len)?;
     if kind != MATCH_OXM {
         return Err(body.error());
     }

@@ -98,7 +98,7 @@ pub(super) fn put_learn_header(table: u8, cookie: Cookie, hard_timeout: u16, to:
     to.put_bytes(0, 5); // padding and the two FIN timeouts
 }
 
-/// Decodes an action written by [`put_learn`] or [`put_lease`], or an [`ExtraAction::Owns`].
+/// Decodes an action written by [`put_learn`] or [`put_lease`], or an [`ExtraAction::OwnsFlows`].
 /// Returns `None` for anything else.
 pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
@@ -115,7 +115,7 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let specs = body.rest().strip_prefix(header.as_slice())?;
 
     if specs.is_empty() && hard_timeout == 0 {
-        return Some(ExtraAction::Owns(table, cookie).into());
+        return Some(ExtraAction::OwnsFlows(table, cookie).into());
     }
     let request = if specs == ARP_SPECS {
         Request::Arp

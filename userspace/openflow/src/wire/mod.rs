@@ -23,7 +23,7 @@ pub use message::{Message, Received};
 pub use meter::MeterConfig;
 pub use reader::WireError;
 pub(crate) use request::{Events, Request};
-pub(crate) use writer::Unwritable;
+pub(crate) use writer::EncodeError;
 
 /// The experimenter ID of the Open Networking Foundation.
 const ONF: u32 = 0x4f4e_4600;

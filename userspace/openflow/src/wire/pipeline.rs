@@ -8,8 +8,8 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     actions::{
-        APPLY_ACTIONS, SET_FIELD, put_extra, put_metered_controller, put_resubmit, put_set_field,
-        read_action, read_actions, read_tlv,
+        APPLY_ACTIONS, SET_FIELD, put_extra_action, put_metered_controller, put_resubmit,
+        put_set_field, read_action, read_actions, read_tlv,
     },
     fields::{
         self, ETH_DST, ETH_TYPE, basic_oxm_header, decode_unsigned, put_match_with, read_fields,
@@ -17,29 +17,34 @@ use super::{
     },
     message::FlowHeader,
     reader::{Reader, WireError},
-    writer::{Unwritable, with_length},
+    writer::{EncodeError, with_length},
 };
 use crate::{
     Action, ExtraAction, Flow, Match,
     pipeline_flow::{CONTROLLER_ID, Field, Fields, PipelineAction, PipelineFlow},
 };
 
-const METADATA: u32 = basic_oxm_header(2, 8);
+const CLASS_SHIFT: u32 = 16;
+const FIELD_SHIFT: u32 = 9;
+const CLASS_NXM_1: u32 = 1;
+const REG_LEN: u32 = 4;
+
+const METADATA: u32 = basic_oxm_header(/* field number */ 2, /* length */ 8);
 /// The NXM header for `reg0`. For other registers, the index is stored in the `REG_INDEX_MASK` bits.
-const REG0: u32 = 1 << 16 | 4;
-const REG_INDEX_MASK: u32 = 0xf << 9;
+const REG0: u32 = CLASS_NXM_1 << CLASS_SHIFT | REG_LEN;
+const REG_INDEX_MASK: u32 = 0xf << FIELD_SHIFT;
 
 /// The `max_len` of a packet-in: an Ethernet header. Open vSwitch sends the whole packet anyway.
 const PACKET_IN_MAX_LEN: u16 = 14;
 
 /// Returns a field's OXM header, and its length in bytes.
-fn oxm_header(field: Field) -> Result<(u32, u8), Unwritable> {
+fn oxm_header(field: Field) -> Result<(u32, u8), EncodeError> {
     let header = match field {
         Field::Metadata => METADATA,
         Field::EthDst => ETH_DST,
         Field::EthType => ETH_TYPE,
-        Field::Reg(number) => REG0 | u32::from(number) << 9,
-        Field::Other => return Err(Unwritable("an unknown field".to_owned())),
+        Field::Reg(number) => REG0 | u32::from(number) << FIELD_SHIFT,
+        Field::Other => return Err(EncodeError("an unknown field".to_owned())),
     };
     // The lowest byte of the header is the length.
     Ok((header, header as u8))
@@ -51,7 +56,7 @@ fn decode_field(field: &fields::Field<'_>) -> (Field, u64) {
         ETH_DST => Field::EthDst,
         ETH_TYPE => Field::EthType,
         header if header & !REG_INDEX_MASK == REG0 => {
-            Field::Reg(((header & REG_INDEX_MASK) >> 9) as u8)
+            Field::Reg(((header & REG_INDEX_MASK) >> FIELD_SHIFT) as u8)
         }
         _ => Field::Other,
     };
@@ -59,7 +64,7 @@ fn decode_field(field: &fields::Field<'_>) -> (Field, u64) {
 }
 
 /// Appends a match and its padding, and returns the length without the padding.
-pub(super) fn put_fields(fields: &Fields, to: &mut BytesMut) -> Result<u16, Unwritable> {
+pub(super) fn put_fields(fields: &Fields, to: &mut BytesMut) -> Result<u16, EncodeError> {
     let mut encoded = BytesMut::new();
     for (field, value) in fields {
         let (header, length) = oxm_header(*field)?;
@@ -72,7 +77,7 @@ pub(super) fn put_fields(fields: &Fields, to: &mut BytesMut) -> Result<u16, Unwr
 pub(super) fn put_pipeline_actions(
     actions: &[PipelineAction],
     to: &mut BytesMut,
-) -> Result<(), Unwritable> {
+) -> Result<(), EncodeError> {
     with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 2 + 4); // length, filled in by `with_length`, and padding
@@ -81,7 +86,7 @@ pub(super) fn put_pipeline_actions(
     .map(drop)
 }
 
-fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritable> {
+fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), EncodeError> {
     match action {
         PipelineAction::Resubmit(table) => put_resubmit(*table, to),
         PipelineAction::Set(field, value) => {
@@ -93,8 +98,11 @@ fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritab
         PipelineAction::PacketIn { meter } => {
             put_metered_controller(CONTROLLER_ID, PACKET_IN_MAX_LEN, *meter, to)?;
         }
-        PipelineAction::Exit => put_extra(ExtraAction::Exit, to)?,
-        PipelineAction::Owns(table, cookie) => put_extra(ExtraAction::Owns(*table, *cookie), to)?,
+        PipelineAction::Exit => put_extra_action(ExtraAction::Exit, to)?,
+        PipelineAction::OwnsFlows(table, cookie) => {
+            let delete_dependent_flows_on_removal = ExtraAction::OwnsFlows(*table, *cookie);
+            put_extra_action(delete_dependent_flows_on_removal, to)?;
+        }
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Encodes requests to a bridge.
 //!
 //! A "lasting" flow survives `ovs-ofctl replace-flows`. It is sent as two flows ("halves") that
-//! differ only in their `vlan_tci` match; see the `lasting` module.
+//! differ only in their `vlan_tci` match; see the `lasting` module. A rewrite flow changes a
+//! packet's destination MAC, and a pipeline flow is a flow on OVN's integration bridge.
 
 use bytes::{BufMut, BytesMut};
 
@@ -13,7 +14,7 @@ use super::{
     meter::put_config,
     pipeline::{put_fields, put_pipeline_actions},
     rewrite::{put_rewrite_actions, put_rewrite_match},
-    writer::{Unwritable, with_length},
+    writer::{EncodeError, with_length},
 };
 use crate::{
     Cookie, Flow, Mac, Match, OfPort, RewriteFlow,
@@ -194,7 +195,7 @@ impl Request<'_> {
         version: Version,
         xid: u32,
         to: &mut BytesMut,
-    ) -> Result<(), Unwritable> {
+    ) -> Result<(), EncodeError> {
         let start = to.len();
         let written = with_length(to, |to| {
             put_header(to, version, self.kind(version), xid);
@@ -255,13 +256,13 @@ impl Request<'_> {
         }
     }
 
-    fn put_body(self, version: Version, xid: u32, to: &mut BytesMut) -> Result<(), Unwritable> {
+    fn put_body(self, version: Version, xid: u32, to: &mut BytesMut) -> Result<(), EncodeError> {
         match self {
             Self::Hello => {
                 // The version bitmap element.
                 to.put_u16(1); // type
                 to.put_u16(8); // length
-                to.put_u32(1 << version as u32);
+                to.put_u32(1 << (version as u32));
             }
             Self::Echo | Self::Barrier => {}
             Self::EchoReply(body) => to.put_slice(body),
@@ -451,9 +452,9 @@ fn put_flow_monitor(
     id: u32,
     flags: u16,
     table: u8,
-    put_match: impl FnOnce(&mut BytesMut) -> Result<u16, Unwritable>,
+    put_match: impl FnOnce(&mut BytesMut) -> Result<u16, EncodeError>,
     to: &mut BytesMut,
-) -> Result<(), Unwritable> {
+) -> Result<(), EncodeError> {
     to.put_u32(id);
     to.put_u16(flags);
     let mut encoded_match = BytesMut::new();
@@ -470,8 +471,8 @@ fn put_flow_monitor(
 fn put_bundled(
     xid: u32,
     to: &mut BytesMut,
-    body: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
-) -> Result<(), Unwritable> {
+    body: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
     put_experimenter(to, ONF, BUNDLE_ADD);
     to.put_u32(0); // bundle_id
     to.put_u16(0); // padding

@@ -72,7 +72,7 @@ fn bundle_commit_matches_ovs_ofctl() {
 }
 
 #[test]
-fn monitor_request_matches_ovs_ofctl_except_own_changes() {
+fn monitor_request_subscribes_to_changes_by_other_clients() {
     assert_encodes_to(
         Request::FlowEvents(&[Match::default()]),
         Version::V1_3,
@@ -234,7 +234,7 @@ fn oversized_message_fails_without_modifying_buffer() {
 fn untyped_field_is_reported_as_unwritable() {
     let flow = flow("priority=1, arp, arp_spa=10.0.0.0/8, actions=NORMAL");
     let result = Request::Add(&flow).encode(Version::V1_3, 1, &mut BytesMut::new());
-    assert_eq!(result, Err(Unwritable("arp_spa=10.0.0.0/8".to_owned())));
+    assert_eq!(result, Err(EncodeError("arp_spa=10.0.0.0/8".to_owned())));
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! Announces a local EgressIP when its return traffic stops, unless another host owns the address.
 //!
+//! An address without return traffic is *silent*. Each repair attempt first sends ARP requests or NS
+//! to look for another owner, and announces the address only if nobody replies.
+//!
 //! | state | event | next state |
 //! | --- | --- | --- |
 //! | STALE | packets from the address go unanswered, and its backoff is over | DELAY |
@@ -8,6 +11,8 @@
 //! | PROBE, ANNOUNCE | another host replies | STALE, with a backoff |
 //! | ANNOUNCE | the announcements are sent | STALE, with a backoff |
 //! | any | a packet comes back, or the address is no longer this node's | STALE |
+//!
+//! An address is silent while its packets go unanswered. In STALE, no attempt is in progress.
 //!
 //! Waiting for the next hop to answer proves that the uplink works. This matters because the
 //! address may have been reassigned while the node was disconnected.
@@ -54,7 +59,7 @@ enum State {
 #[derive(Debug)]
 struct Entry {
     state: State,
-    /// The path of the last reported packet.
+    /// Where the last unanswered packet was sent.
     next_hop: Path,
     /// When the eBPF program last reported an unanswered packet.
     reported_at: Millis,
@@ -90,6 +95,7 @@ fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
     let Some(claim) = node.other_claim(ip, node.group().bridge_mac) else {
         return false;
     };
+    // We do not see replies from a host on a local bridge port, so its claim must last longer.
     let max_age_ms = if claim.is_local {
         BINDING_AGE_MS
     } else {
@@ -133,8 +139,13 @@ impl EgressIps {
         let entry = self.table.entry(ip).or_insert(new_entry(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
             // Traffic recovered in the meantime, so reset the backoff to its minimum.
-            let excess_ms = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
-            let backoff_until = Millis(entry.backoff_until.0.saturating_sub(excess_ms));
+            let backoff_above_minimum_ms = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
+            let backoff_until = Millis(
+                entry
+                    .backoff_until
+                    .0
+                    .saturating_sub(backoff_above_minimum_ms),
+            );
             *entry = new_entry(backoff_until);
         }
 
@@ -192,7 +203,7 @@ impl EgressIps {
         }
         if entry.state == State::Announce {
             if is_claimed(ip, node, now) {
-                // The other host never replied, so its claim may have diverted the traffic.
+                // Another host has claimed the address, but has not replied to our requests.
                 // Retry without a backoff once the claim has expired.
                 entry.state = State::Stale;
                 entry.backoff_until = now;
@@ -223,9 +234,14 @@ impl EgressIps {
         else {
             return;
         };
+        if entry.state == State::Announce {
+            entry.state = State::Stale;
+            return;
+        }
         // A host that replied in the last attempt may only be briefly offline, so it must
         // miss two attempts before we announce.
-        if entry.state == State::Announce || entry.other_mac.take().is_some() {
+        if entry.other_mac.is_some() {
+            entry.other_mac = None;
             entry.state = State::Stale;
             return;
         }

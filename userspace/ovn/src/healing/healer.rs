@@ -20,12 +20,13 @@ const MIN_ROUTINE_GAP_MS: u64 = 200;
 const MAX_ROUTINE_GAP_MS: u64 = 2_000;
 /// How long the monitor may keep seeing a fault after it was repaired.
 const SETTLE_MS: u64 = 5_000;
-/// How long unanswered requests to an old MAC remain visible to the monitor, including requests
-/// that Linux sends later.
+/// How long after a neighbour changes its MAC the monitor may still see unanswered requests to the
+/// old MAC. This allows for requests that Linux sends later.
 const OLD_MAC_SILENCE_MS: u64 = 20_000;
 
-/// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call
-/// [`poll`](Self::poll) after each input, and at the [deadline](Self::next_deadline).
+/// Heals one bridge's stale MACs. Also sends the probes that the mirror and the static bindings need.
+///
+/// Call [`poll`](Self::poll) after each input, and at the [deadline](Self::next_deadline).
 #[derive(Debug, Default)]
 pub struct Healer {
     ipv4: Family,
@@ -85,35 +86,34 @@ impl Healer {
         }
     }
 
-    /// Handles a report that `source` receives no return traffic. `path` is the path its last
+    /// Handles a report that `source_ip` receives no return traffic. `path` is the path its last
     /// packet took.
     pub fn on_unanswered_source(
         &mut self,
-        source: IpAddr,
+        source_ip: IpAddr,
         path: Path,
         node: &impl Node,
         now: Millis,
     ) {
         let may_send = self.is_enabled;
-        let (family, _) = self.family_and_output(source);
+        let (family, _) = self.family_and_output(source_ip);
         family
             .egress_ips
-            .mark_suspect(source, path, may_send, node, now);
+            .mark_suspect(source_ip, path, may_send, node, now);
     }
 
     /// Finds out whether `mac` still answers for `ip`. A repeated call joins the running probe.
     pub fn start_probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
         let (family, output) = self.family_and_output(ip);
-        if family.neighbours.answer_from_broadcast((ip, mac), output) {
+        if family.neighbours.reuse_broadcast_outcome((ip, mac), output) {
             return;
         }
         let probe = Probe {
-            // The class sets the priority, and is named after what triggered the probe.
             class: match requester {
-                Requester::Mirror => Class::StrayFrame,
-                Requester::StaticBindings => Class::NodeClaim,
+                Requester::Mirror => Class::ForMirror,
+                Requester::StaticBindings => Class::ForStaticBindings,
             },
-            rank: Rank::Retry(now),
+            rank: Rank::OldestFirst(now),
             frames: MAX_UNICAST_SOLICIT,
             retransmit_ms: FRAME_GAP_MS,
         };
@@ -129,7 +129,7 @@ impl Healer {
         if family.prober.has_sent((ip, mac)) {
             family.prober.stop((ip, mac));
             output.outcomes.push(Outcome::Reachable(ip, mac));
-            family.neighbours.join_shared_probe((ip, mac));
+            family.neighbours.allow_reply_to_shared_probe((ip, mac));
         }
         family
             .neighbours
@@ -231,8 +231,8 @@ impl Family {
         moved_at.retain(|_, at| now.since(*at) < OLD_MAC_SILENCE_MS);
         for (ip, mac) in prober.take_timeouts(now) {
             egress_ips.on_timeout((ip, mac), prober, node);
-            let is_deferred = neighbours.on_timeout((ip, mac), prober, node, output, now);
-            if !is_deferred && node.awaits_probe(ip, mac) {
+            let awaits_broadcast = neighbours.on_timeout((ip, mac), prober, node, output, now);
+            if !awaits_broadcast && node.awaits_probe(ip, mac) {
                 output.outcomes.push(Outcome::Unreachable(ip, mac));
                 moved_at.insert(ip, now);
             }

@@ -2,8 +2,11 @@
 //!
 //! A MAC is *replaced* when it stops answering and another MAC, its *successor*, answers for the
 //! address. The successor may only be a proxy, so the replaced MAC is retried for a while.
+//!
+//! A *path* is the traffic to one destination address and MAC. All routed traffic through a next
+//! hop counts as one path, whose destination is the unspecified address (`0.0.0.0` or `::`).
 
-use super::{Node, Path, Traffic, prober::Target};
+use super::{Node, OtherClaim, Path, Traffic, prober::Target};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
 /// Minimum interval between probes to a healthy neighbour (ReachableTime in RFC 4861).
@@ -15,8 +18,7 @@ const MAX_NEXT_HOP_PAUSE_MS: u64 = 4_000;
 const MIN_REPLACED_PAUSE_MS: u64 = 15_000;
 /// A host that is expected back soon is retried after this fraction of its outage so far.
 const QUICK_RETRY_DIVISOR: u64 = 32;
-/// How long results are retained. This is how long a replaced MAC could have stayed in the routers'
-/// rows without the agent.
+/// How long results are kept. Without the agent, routers could keep using an old MAC for this long.
 pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,14 +27,14 @@ pub(super) struct LastResult {
     pub(super) kind: ResultKind,
     /// A competing MAC that had claimed the address when this result was recorded.
     pub(super) claimant: Option<Mac>,
-    /// Whether the probe ran within a minute of a healthy result. Two early probes in a row are not
+    /// Whether the probe ran within a minute of a healthy result. Two such probes in a row are not
     /// allowed.
-    pub(super) is_early: bool,
+    pub(super) was_recently_healthy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResultKind {
-    /// The MAC answered, so the path was silent for some other reason.
+    /// The MAC answered the probe. Holds the path whose unanswered traffic triggered that probe.
     Healthy(Path),
     /// The MAC answered after an earlier failure, or took over from `replaced`.
     Recovered { replaced: Option<Mac> },
@@ -86,12 +88,12 @@ impl LastResult {
         let is_due = match self.kind {
             ResultKind::Failed { retry_at, .. } => has_new_answers || now >= retry_at,
             _ if now.since(self.at) >= REACHABLE_TIME_MS => true,
-            // A pod's unanswered packets to the gateway itself must not delay the healing of all
-            // routed traffic.
-            ResultKind::Healthy(silent_path) => {
+            // A pod's unanswered packets to the gateway's own address can trigger a probe. That must
+            // not delay healing for traffic routed through the gateway, which may probe again early.
+            ResultKind::Healthy(probed_path) => {
                 let (destination, _) = path;
                 let is_routed = destination.is_unspecified();
-                has_new_answers && silent_path != path && is_routed
+                has_new_answers && probed_path != path && is_routed
             }
             ResultKind::Recovered { .. } => has_new_answers,
         };
@@ -100,10 +102,11 @@ impl LastResult {
         }
 
         // A claim by a new MAC allows one early probe.
-        !self.is_early
-            && node
-                .other_claim(ip, mac)
-                .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
+        let is_new_claim = |claim: OtherClaim| {
+            let is_after_last_probe = claim.at > self.at;
+            is_after_last_probe && Some(claim.mac) != self.claimant
+        };
+        !self.was_recently_healthy && node.other_claim(ip, mac).is_some_and(is_new_claim)
     }
 
     /// Returns when the MAC started failing, unless it has since answered a probe or a packet.

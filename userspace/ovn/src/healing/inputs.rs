@@ -26,8 +26,10 @@ const IDLE_MS: u64 = 10_000;
 
 /// Identifies traffic by destination address and MAC.
 ///
-/// The unspecified address represents all off-link destinations in its family. If the MAC is the
-/// bridge's own, the path instead covers traffic sent from that local address.
+/// There are two special forms:
+///
+/// * `(0.0.0.0 or ::, MAC)` is all traffic of that IP family that is routed through the MAC.
+/// * `(local address, the bridge's MAC)` is all traffic sent from that address, such as an EgressIP.
 pub type Path = (IpAddr, Mac);
 
 /// IP traffic that the eBPF program observed on a [`Path`].

@@ -12,12 +12,12 @@ pub(super) const FRAME_GAP_MS: u64 = 100;
 pub(super) const MAX_UNICAST_SOLICIT: u8 = 3;
 /// How long to pause after ovs-vswitchd fails to send a frame.
 const FAILURE_PAUSE_MS: u64 = 1_000;
-/// Lower-priority classes may send at least this often, unless next hops use up the whole rate.
+/// Each lower-priority class gets a turn at least this often, unless next hops use up the whole rate.
 const MAX_CLASS_WAIT_MS: u64 = 500;
 /// A MAC with more pending addresses than this is served last in its class, since it may be a proxy
 /// that a tenant is scanning.
 const MAX_ADDRESSES_PER_MAC: usize = 16;
-/// Table size at which probes from the mirror are rejected. The mirror retries, and all other
+/// Table size at which `ForMirror` probes are rejected. The mirror retries them, and all other
 /// callers enforce their own limits.
 const MAX_PROBES: usize = 4_096;
 
@@ -33,10 +33,10 @@ pub(super) enum Class {
     /// Two-way traffic has stopped.
     Interrupted,
     /// Another MAC has claimed the address of a node with static bindings.
-    NodeClaim,
+    ForStaticBindings,
     /// A frame advertised a different MAC, and the mirror wants to verify the old one.
-    StrayFrame,
-    /// Traffic has had few answers or none, or an earlier probe has failed.
+    ForMirror,
+    /// The neighbour has sent little or no return traffic, or an earlier probe has failed.
     Routine,
 }
 
@@ -45,14 +45,14 @@ pub(super) enum Class {
 pub(super) enum Rank {
     /// Probing has been in progress since the given time.
     Started(Millis),
-    /// The path had steady traffic. Served newest first, to avoid queueing behind a scan.
+    /// Traffic was steady. Served newest first, to avoid queueing behind a scan.
     SteadyTraffic(Reverse<Millis>),
-    /// The path had only a few answers. Served newest first.
+    /// Traffic had only a few answers. Served newest first.
     FewAnswers(Reverse<Millis>),
-    /// The first probe for a path that has had no answers. Served newest first.
+    /// The first probe for traffic that has had no answers. Served newest first.
     FirstAttempt(Reverse<Millis>),
     /// A repeated probe, or one for the mirror or the static bindings. Served oldest first.
-    Retry(Millis),
+    OldestFirst(Millis),
 }
 
 impl Rank {
@@ -105,7 +105,7 @@ impl Prober {
                 frames: entry.probe.frames.max(probe.frames),
                 retransmit_ms: entry.probe.retransmit_ms.min(probe.retransmit_ms),
             };
-        } else if probe.class != Class::StrayFrame || self.table.len() < MAX_PROBES {
+        } else if probe.class != Class::ForMirror || self.table.len() < MAX_PROBES {
             self.table.insert(
                 target,
                 Entry {
@@ -180,7 +180,7 @@ impl Prober {
         match class {
             Class::NextHop => None,
             Class::Interrupted => Some(now),
-            Class::NodeClaim | Class::StrayFrame | Class::Routine => {
+            Class::ForStaticBindings | Class::ForMirror | Class::Routine => {
                 let last_frame_at = self.last_frame_by_class.get(&class).copied();
                 Some(last_frame_at.unwrap_or_default().after(MAX_CLASS_WAIT_MS))
             }
@@ -204,7 +204,7 @@ impl Prober {
             let class_deadline = self.class_deadline(class, now);
             // On an oldest-first turn, sort first attempts like retries.
             let rank = match rank {
-                Rank::FirstAttempt(Reverse(at)) if self.oldest_first => Rank::Retry(at),
+                Rank::FirstAttempt(Reverse(at)) if self.oldest_first => Rank::OldestFirst(at),
                 rank => rank,
             };
             let is_served_last = !rank.is_started()

@@ -1,4 +1,5 @@
-//! Collects the replies to a probe and decides which MAC the routers should use.
+//! Collects the replies to a probe and decides which MAC the routers should use. That MAC is the
+//! address's *owner*.
 //!
 //! Rows may need correcting afterwards: OVN keeps whichever MAC replied last, even if it is a
 //! proxy, and its meter can drop the reply for some routers.
@@ -18,16 +19,19 @@ const MAX_REPLIERS: usize = 8;
 pub(super) struct Replies {
     /// The MAC to which packets went unanswered.
     pub(super) old_mac: Mac,
-    /// Destination of the unicast probes: either `old_mac` or the MAC that `old_mac` replaced.
+    /// Destination of the unicast probes, normally `old_mac`. If an earlier repair switched the rows
+    /// to `old_mac`, this can be the MAC from before that repair, because a proxy may have answered
+    /// for a host that was only restarting.
     pub(super) probed_mac: Mac,
     /// The routers' rows before the first probe; `None` until then.
     pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
     /// The MACs that replied, in order of arrival.
     repliers: Vec<Mac>,
     last_replier: Option<Mac>,
-    /// How many more times to send the owner's reply to the host.
+    /// How many more times to send the owner's reply to the node's kernel.
     host_corrections_left: u8,
-    /// The last MAC to announce the address. All routers would learn it even without the agent.
+    /// The last MAC to announce the address. It overrides any reply, because all routers would
+    /// learn it even without the agent.
     pub(super) announcer: Option<Mac>,
     /// When `old_mac` disappeared from the last row. If it reappears later, it was learnt from
     /// some other frame.
@@ -73,24 +77,25 @@ impl Replies {
         self.announcer = None;
     }
 
-    /// Returns whether `mac` is the probed MAC and its reply settles ownership. Such a host may
-    /// ignore further unicast probes.
+    /// Returns whether a reply from `mac` settles who owns the address. That is the case if `mac`
+    /// was probed and nobody has announced the address. No second probe verifies such a reply,
+    /// because the neighbour may ignore unicast probes.
     pub(super) fn is_confirmed(&self, mac: Mac) -> bool {
         mac == self.probed_mac && self.announcer.is_none()
     }
 
-    /// Whether the host needs the owner's reply again, because several MACs have replied.
+    /// Whether the node's kernel needs the owner's reply again, because several MACs have replied.
     pub(super) const fn take_host_correction(&mut self) -> bool {
-        let has_conflict = self.host_corrections_left > 0;
+        let needs_correction = self.host_corrections_left > 0;
         self.host_corrections_left = self.host_corrections_left.saturating_sub(1);
-        has_conflict
+        needs_correction
     }
 
     /// Picks the MAC that owns the address.
     ///
     /// An announcer always wins. Otherwise the probed MAC is preferred, followed by a MAC that
-    /// other routers already use. Since proxies are routers that reply late, router MACs rank last
-    /// and earlier replies break ties.
+    /// other gateway routers already use. An ARP proxy is usually an external router that replies
+    /// late, so the MACs of such routers rank last, and earlier replies break ties.
     pub(super) fn owner(&self, is_router: impl Fn(Mac) -> bool) -> Option<Mac> {
         let in_use: BTreeSet<&Mac> = self
             .rows_before
@@ -110,16 +115,16 @@ impl Replies {
     /// Returns the correct MAC for each router that still uses `old_mac` or learnt a wrong one
     /// from a reply.
     ///
-    /// If the old MAC answered, nothing was stale. In that case `restores_rows` reverts each router
-    /// to its previous MAC.
+    /// If the old MAC answered, nothing was stale. In that case each router gets its previous MAC
+    /// back, provided that `should_restore_rows` is set.
     pub(super) fn corrections(
         &self,
         owner: Mac,
         read_rows: impl FnOnce() -> BTreeMap<OfPort, Mac>,
-        restores_rows: bool,
+        should_restore_rows: bool,
     ) -> BTreeMap<OfPort, Mac> {
         let is_old_mac_correct = owner == self.old_mac && self.announcer.is_none();
-        let rows_to_restore = if restores_rows && is_old_mac_correct {
+        let rows_to_restore = if should_restore_rows && is_old_mac_correct {
             self.rows_before.as_ref()
         } else {
             None

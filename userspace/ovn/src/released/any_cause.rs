@@ -25,6 +25,7 @@ pub enum AddedCause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AnyCause {
+    /// A cause that was new in 0.2.0.
     Added(AddedCause),
     /// A cause that 0.1.0 already had.
     Released(Cause),
@@ -56,7 +57,7 @@ impl AnyCause {
 
     fn from_live(cause: live::Cause) -> Self {
         Self::all()
-            .find(|any| any.to_live() == cause)
+            .find(|candidate| candidate.to_live() == cause)
             .unwrap_or_default()
     }
 }

@@ -1,6 +1,5 @@
 //! Compatibility wrappers that preserve the 0.1.0 incident API. Causes added since then map to
 //! [`Cause::Unknown`], but keep their real name when an incident is serialised to JSON.
-//! "Live" refers to the current types, which the agent itself uses.
 #![expect(
     missing_docs,
     reason = "see the current types in `diagnosis::incidents`"
@@ -20,12 +19,12 @@ pub use crate::diagnosis::incidents::{
 };
 use crate::{
     base::time::{Millis, Now},
-    diagnosis::incidents as live,
+    diagnosis::incidents as current,
     mirroring::statics::Failover,
     model::gateway::Gateway,
 };
 
-/// Defines the 0.1.0 `Cause` enum, and its conversions to and from the live one.
+/// Defines the 0.1.0 `Cause` enum, and its conversions to and from the current one.
 macro_rules! causes {
     ($($name:ident)*) => {
         /// The cause of an incident.
@@ -40,13 +39,13 @@ macro_rules! causes {
             Unknown,
         }
 
-        impl From<live::Cause> for Cause {
-            fn from(cause: live::Cause) -> Self {
-                match cause { $(live::Cause::$name => Self::$name,)* _ => Self::Unknown }
+        impl From<current::Cause> for Cause {
+            fn from(cause: current::Cause) -> Self {
+                match cause { $(current::Cause::$name => Self::$name,)* _ => Self::Unknown }
             }
         }
 
-        impl From<Cause> for live::Cause {
+        impl From<Cause> for current::Cause {
             fn from(cause: Cause) -> Self {
                 match cause { $(Cause::$name => Self::$name,)* Cause::Unknown => Self::Unknown }
             }
@@ -63,7 +62,7 @@ impl Cause {
     /// The URL of the cause's section in the troubleshooting page.
     #[must_use]
     pub fn runbook(self) -> String {
-        live::Cause::from(self).runbook()
+        current::Cause::from(self).runbook()
     }
 }
 
@@ -94,7 +93,7 @@ pub struct Finding {
 
 /// A fault, tracked from first detection until it is resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "live::Incident", into = "live::Incident")]
+#[serde(from = "current::Incident", into = "current::Incident")]
 pub struct Incident {
     pub issue: Diagnosis,
     pub figures: Option<Figures>,
@@ -104,12 +103,12 @@ pub struct Incident {
     pub is_over: bool,
     pub runbook: String,
     /// The real cause, if [`Cause`] cannot represent it.
-    newer_cause: Option<live::Cause>,
+    newer_cause: Option<current::Cause>,
     seen: Millis,
 }
 
-impl From<live::Diagnosis> for Diagnosis {
-    fn from(value: live::Diagnosis) -> Self {
+impl From<current::Diagnosis> for Diagnosis {
+    fn from(value: current::Diagnosis) -> Self {
         Self {
             cause: value.cause.into(),
             subject: value.subject.into(),
@@ -121,7 +120,7 @@ impl From<live::Diagnosis> for Diagnosis {
     }
 }
 
-impl From<Diagnosis> for live::Diagnosis {
+impl From<Diagnosis> for current::Diagnosis {
     fn from(value: Diagnosis) -> Self {
         Self {
             cause: value.cause.into(),
@@ -143,8 +142,8 @@ impl From<Diagnosis> for Finding {
     }
 }
 
-impl From<live::Finding> for Finding {
-    fn from(value: live::Finding) -> Self {
+impl From<current::Finding> for Finding {
+    fn from(value: current::Finding) -> Self {
         Self {
             diagnosis: value.diagnosis.into(),
             figures: value.figures,
@@ -152,19 +151,19 @@ impl From<live::Finding> for Finding {
     }
 }
 
-impl From<Finding> for live::Finding {
+impl From<Finding> for current::Finding {
     fn from(value: Finding) -> Self {
         Self {
             diagnosis: value
                 .diagnosis
-                .into_live(infer_newer_cause(value.figures.as_ref())),
+                .into_current(infer_newer_cause(value.figures.as_ref())),
             figures: value.figures,
         }
     }
 }
 
-impl From<live::Incident> for Incident {
-    fn from(value: live::Incident) -> Self {
+impl From<current::Incident> for Incident {
+    fn from(value: current::Incident) -> Self {
         Self {
             newer_cause: as_newer_cause(value.cause()),
             issue: value.issue.into(),
@@ -179,10 +178,10 @@ impl From<live::Incident> for Incident {
     }
 }
 
-impl From<Incident> for live::Incident {
+impl From<Incident> for current::Incident {
     fn from(value: Incident) -> Self {
         Self {
-            issue: value.issue.into_live(value.newer_cause),
+            issue: value.issue.into_current(value.newer_cause),
             figures: value.figures,
             since_ms: value.since_ms,
             changed_ms: value.changed_ms,
@@ -195,8 +194,8 @@ impl From<Incident> for live::Incident {
 }
 
 /// Returns `cause` if it was added after 0.1.0, so that [`Cause`] cannot represent it.
-fn as_newer_cause(cause: live::Cause) -> Option<live::Cause> {
-    let round_tripped = live::Cause::from(Cause::from(cause));
+fn as_newer_cause(cause: current::Cause) -> Option<current::Cause> {
+    let round_tripped = current::Cause::from(Cause::from(cause));
     if round_tripped == cause {
         None
     } else {
@@ -205,11 +204,11 @@ fn as_newer_cause(cause: live::Cause) -> Option<live::Cause> {
 }
 
 /// Uses a finding's figures to recover a cause that [`Cause`] cannot represent.
-fn infer_newer_cause(figures: Option<&Figures>) -> Option<live::Cause> {
+fn infer_newer_cause(figures: Option<&Figures>) -> Option<current::Cause> {
     // `bfd-down` is the only post-0.1.0 cause that `Inspection::findings` returns, and the only one
     // measured in routes.
     if figures?.unit == "routes" {
-        Some(live::Cause::BfdDown)
+        Some(current::Cause::BfdDown)
     } else {
         None
     }
@@ -217,12 +216,12 @@ fn infer_newer_cause(figures: Option<&Figures>) -> Option<live::Cause> {
 
 impl Diagnosis {
     /// Converts to the current type, replacing `Cause::Unknown` with `newer_cause` if there is one.
-    fn into_live(self, newer_cause: Option<live::Cause>) -> live::Diagnosis {
+    fn into_current(self, newer_cause: Option<current::Cause>) -> current::Diagnosis {
         let cause = match newer_cause {
             Some(newer_cause) if self.cause == Cause::Unknown => newer_cause,
             _ => self.cause.into(),
         };
-        live::Diagnosis {
+        current::Diagnosis {
             cause,
             ..self.into()
         }
@@ -231,7 +230,7 @@ impl Diagnosis {
 
 impl From<Failover> for Diagnosis {
     fn from(failover: Failover) -> Self {
-        live::Diagnosis::from(failover).into()
+        current::Diagnosis::from(failover).into()
     }
 }
 
@@ -297,7 +296,7 @@ impl MeterHistory {
 /// Tracks open and recently resolved incidents.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
-    pub(super) live: live::Incidents,
+    pub(super) live: current::Incidents,
     open: Vec<Incident>,
     closed: Vec<Incident>,
 }
@@ -325,6 +324,7 @@ impl Incidents {
         self.closed.iter()
     }
 
+    /// The number of incidents opened with this cause.
     #[must_use]
     pub fn opened(&self, cause: Cause) -> u64 {
         self.live.opened(cause.into())
@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn every_cause_survives_json_round_trip() {
-        for cause in live::Cause::all() {
+        for cause in current::Cause::all() {
             let incident = Incident::deserialize(serde_json::json!({ "cause": cause })).unwrap();
             let name = cause.to_string();
             assert_eq!(

@@ -7,6 +7,7 @@
 mod any_cause;
 #[cfg(any(test, feature = "fixtures"))]
 mod fixture_methods;
+mod frame_rate;
 mod incident_methods;
 pub mod incidents;
 mod mirror_methods;
@@ -34,6 +35,7 @@ pub(crate) mod audit {
 }
 
 pub(crate) mod incident_types {
+    pub use super::frame_rate::Rate;
     pub use crate::diagnosis::incidents::{FdbHistory as Forwarding, ListedNeighbour as Listed};
 }
 
@@ -80,10 +82,12 @@ pub(crate) mod node_checks {
 /// Items from 0.4.0, which renewed every flow and used separate flows when the steering lease was
 /// absent.
 pub(crate) mod plan {
+    #[doc(hidden)]
+    pub use crate::steering::plan::ManagerBehaviours as ManagerSigns;
     pub use crate::steering::plan::conflicting_flows as foreign_gate;
     use crate::{
         openflow::{Cookie, Flow, Lease},
-        steering::plan::{BridgePlan, FALLBACK_COOKIE, ManagerSigns},
+        steering::plan::{BridgePlan, FALLBACK_COOKIE, ManagerBehaviours},
     };
 
     #[doc(hidden)]
@@ -109,7 +113,7 @@ pub(crate) mod plan {
     impl BridgePlan {
         #[doc(hidden)]
         #[must_use]
-        pub const fn flows_after_stop(&self, _: &ManagerSigns) -> Vec<Flow> {
+        pub const fn flows_after_stop(&self, _: &ManagerBehaviours) -> Vec<Flow> {
             Vec::new()
         }
     }

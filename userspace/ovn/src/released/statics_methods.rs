@@ -70,10 +70,10 @@ impl RowWrite {
 }
 
 impl Target {
-    /// See [`Self::pause_unless_urgent`].
-    #[deprecated(note = "renamed to `pause_unless_urgent`")]
+    /// See [`Self::keep_rows_unless_removal_is_urgent`].
+    #[deprecated(note = "renamed to `keep_rows_unless_removal_is_urgent`")]
     pub fn leave_alone(&mut self) {
-        self.pause_unless_urgent();
+        self.keep_rows_unless_removal_is_urgent();
     }
 }
 

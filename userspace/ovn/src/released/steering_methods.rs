@@ -9,7 +9,7 @@ use crate::{
     openflow::{Flow, InstalledFlow, Port},
     resolving::resolver::{PacketOut, Resolver, RowEvent},
     steering::{
-        plan::{BridgePlan, ManagerSigns, ServiceFlows, ServiceScope},
+        plan::{BridgePlan, ManagerBehaviours, ServiceFlows, ServiceScope},
         redirect::{Redirect, Redirects},
         stand_down::Steerer,
     },
@@ -20,12 +20,12 @@ impl BridgePlan {
     #[deprecated(note = "renamed to `adapted_to`")]
     #[doc(hidden)]
     #[must_use]
-    pub fn beside(&self, manager: &ManagerSigns) -> Self {
+    pub fn beside(&self, manager: &ManagerBehaviours) -> Self {
         self.adapted_to(manager)
     }
 }
 
-impl ManagerSigns {
+impl ManagerBehaviours {
     /// See [`Self::from_flows`].
     #[deprecated(note = "renamed to `from_flows`")]
     #[must_use]

@@ -44,11 +44,14 @@ pub struct Details {
     pub port_before: Option<Arc<str>>,
     pub is_behind_uplink: bool,
     pub reply_flow: Option<String>,
+    /// Whether a trace showed that no agent holds the resolver lease.
     pub lacks_lease: bool,
+    /// Whether the agent has yielded the bridge to another program.
     pub is_standing_down: bool,
 }
 
 impl Evidence<'_> {
+    /// Like `checks`, but also takes the additional evidence in `details` into account.
     #[doc(hidden)]
     #[must_use]
     pub fn checks_with(&self, details: &Details) -> Vec<Check> {
@@ -99,7 +102,7 @@ impl Evidence<'_> {
             port_before: None,
             is_behind_uplink: false,
             is_standing_down: false,
-            current_routers: 0,
+            routers_with_current_mac: 0,
             reply_flow: None,
             is_reply_output: false,
             is_managers_flow: false,
@@ -252,6 +255,8 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
             router: facts.answer.router,
             source: facts.answer.source,
             is_over_limit: facts.answer.is_over_limit,
+            // Assume a correctly steered bridge: replies reach `NORMAL`, and the shared MAC has a
+            // static FDB entry.
             is_switched: true,
             is_pinned: true,
             steering: Steering::Ours,

@@ -109,8 +109,9 @@ fn model() -> impl Strategy<Value = RowModel> {
 }
 
 fn contents(cache: &Cache) -> BTreeMap<Uuid, Vec<Datum>> {
+    let table_index = 0;
     cache
-        .rows(0)
+        .rows(table_index)
         .map(|(uuid, row)| (uuid, row.values().to_vec()))
         .collect()
 }

@@ -13,7 +13,7 @@ use super::{
     error::SessionError,
     options::Options,
     remote::{ConnectError, Remote, Transport},
-    served::{self, LogPosition, ServerHealth, is_server_update},
+    served::{DATABASE as SERVER_DATABASE, LogPosition, ServerHealth, is_server_update},
     tls::TlsError,
     wire::{
         frame::Framer,
@@ -96,7 +96,7 @@ impl Connection {
             remote.is_tls(),
         );
 
-        let schema = match connection.schema(served::DATABASE).await {
+        let schema = match connection.schema(SERVER_DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
                 tracing::debug!(%remote, %error, "access to the _Server database was refused");
                 return Ok(connection);
@@ -108,7 +108,7 @@ impl Connection {
         connection.request("set_db_change_aware", b"[true]");
         let params = health.monitor_params();
         let reply = connection
-            .call("monitor_cond_since", served::DATABASE, &params)
+            .call("monitor_cond_since", SERVER_DATABASE, &params)
             .await?;
         health.apply_reply(&reply)?;
         connection.health = Some(health);

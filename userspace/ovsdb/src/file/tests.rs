@@ -64,6 +64,8 @@ fn transaction(old: &TableState, new: &TableState, is_diff: bool) -> String {
                 .symmetric_difference(&values.set)
                 .copied()
                 .collect();
+            // A map's diff has the new value of each added or changed key, and the old value of
+            // each removed key.
             written.map = before.map.clone();
             written.map.extend(&values.map);
             written
@@ -240,10 +242,10 @@ fn truncation_with_trailing_message_drops_only_last_record() {
         "error: EOF\nexit code 137\n",
     ] {
         // A leading line break would complete a record that is only missing its newline.
-        let end = if message.starts_with("error") {
-            last.len()
-        } else {
+        let end = if message.starts_with(['\r', '\n']) {
             last.len() - 1
+        } else {
+            last.len()
         };
         for length in 0..end {
             let file = format!("{intact_records}{}{message}", &last[..length]);

@@ -348,12 +348,12 @@ impl SharedState {
     /// Waits until the wanted servers differ from `current`.
     pub(crate) async fn remotes_changed(&self, current: &[Remote]) {
         while *self.wanted_remotes() == *current {
-            self.wait_for_wanted_change().await;
+            self.wait_until_wanted_state_changes().await;
         }
     }
 
     /// Waits until the wanted conditions, locks or servers may have changed.
-    pub(crate) async fn wait_for_wanted_change(&self) {
+    pub(crate) async fn wait_until_wanted_state_changes(&self) {
         self.wake_driver.notified().await;
     }
 }

@@ -223,7 +223,7 @@ impl Publisher {
     }
 
     /// Publishes all objects of both kinds.
-    pub(super) fn replace_both(&self, objects: Inventory) -> Result<(), NoNodes> {
+    pub(super) fn replace_inventory(&self, objects: Inventory) -> Result<(), NoNodes> {
         self.edit_and_publish(|partial| {
             let nodes_changed = partial.replace(objects.nodes)?;
             let uplinks_changed = partial.replace(objects.uplinks)?;

@@ -68,7 +68,10 @@ async fn inventory_without_nodes_is_never_published() {
     let (feed, publisher) = test_feed();
     publisher.replace(uplinks()).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
-    assert_eq!(publisher.replace_both(Inventory::default()), Err(NoNodes));
+    assert_eq!(
+        publisher.replace_inventory(Inventory::default()),
+        Err(NoNodes)
+    );
     assert_eq!(feed.inventory(), None);
     publisher.replace(nodes(&["a", "b"])).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
@@ -91,9 +94,9 @@ async fn no_op_update_does_not_wake_reader() {
         nodes: nodes(&["a", "b"]),
         uplinks: uplinks(),
     };
-    publisher.replace_both(inventory.clone()).unwrap();
+    publisher.replace_inventory(inventory.clone()).unwrap();
     assert_eq!(*feed.changed().await.unwrap(), inventory);
-    publisher.replace_both(inventory.clone()).unwrap();
+    publisher.replace_inventory(inventory.clone()).unwrap();
     publisher.replace(inventory.nodes.clone()).unwrap();
     publisher
         .set_object(&"a".into(), Some(node("10.0.0.1")))
@@ -113,7 +116,9 @@ async fn changed_fails_when_task_exits_or_panics() {
     for panics in [false, true] {
         let mut feed = spawn_feed("a test".to_owned(), |publisher| {
             tokio::spawn(async move {
-                publisher.replace_both(Inventory::default()).unwrap_err();
+                publisher
+                    .replace_inventory(Inventory::default())
+                    .unwrap_err();
                 assert!(!panics, "the test makes this task panic on purpose");
             })
         });

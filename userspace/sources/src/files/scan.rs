@@ -139,13 +139,14 @@ impl Scanner {
             .collect();
         let all_files_parsed = self.files.values().all(|file| file.manifest.is_some());
         let may_publish = all_files_parsed || publisher.is_synced();
-        if may_publish && let Err(error) = publisher.replace_both(inventory) {
+        if may_publish && let Err(error) = publisher.replace_inventory(inventory) {
             errors.push(format!("{}: {error}{no_nodes_hint}", self.path.display()));
         }
         match errors.as_slice() {
             [] => {
                 for kind in KINDS {
-                    publisher.mark_current(kind, None);
+                    let unavailable_reason = None;
+                    publisher.mark_current(kind, unavailable_reason);
                 }
             }
             [error] => publisher.report_failure(&KINDS, error.clone()),

@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::Timeouts};
+use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::ApiTimeouts};
 use crate::{
     feed::{Object, Publisher},
     nodes::manifest::Kind,
@@ -28,7 +28,7 @@ use crate::{
 
 /// Watches that the server closes sooner than this are treated as failures.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
-/// The upper limit for [`Timeouts::watch`].
+/// The upper limit for [`ApiTimeouts::watch`].
 const MAX_WATCH_SECS: u32 = 290;
 /// After this many consecutive failures, discard the `resourceVersion` and relist.
 const RELIST_AFTER_FAILURES: u32 = 5;
@@ -41,7 +41,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Lists and watches the Kubernetes objects of type `T`.
 pub(super) struct Watcher<'a, T> {
     client_factory: &'a ClientFactory,
-    timeouts: Timeouts,
+    timeouts: ApiTimeouts,
     publisher: &'a Publisher,
     client: Option<ApiClient>,
     /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
@@ -108,7 +108,7 @@ impl<'a, T: Object> Watcher<'a, T> {
     /// Lists and watches the objects, and publishes them. Never returns.
     pub(super) async fn run(
         client_factory: &'a ClientFactory,
-        timeouts: Timeouts,
+        timeouts: ApiTimeouts,
         publisher: &'a Publisher,
     ) {
         let mut watcher = Self {
@@ -163,7 +163,7 @@ impl<'a, T: Object> Watcher<'a, T> {
         };
         match self.resource_version.clone() {
             None => {
-                let list_timeout = self.timeouts.whole;
+                let list_timeout = self.timeouts.list_or_credential_plugin;
                 let result = timeout(list_timeout, self.list(&client)).await;
                 result
                     .map_err(|_| RequestError::timed_out("the API server's list", list_timeout))?
@@ -176,8 +176,7 @@ impl<'a, T: Object> Watcher<'a, T> {
         // Let the server answer the first list from its cache, which is cheaper. Later lists must
         // be at least as recent as what we already have.
         let mut params = if self.was_listed {
-            let page_size = self.timeouts.page;
-            ListParams::default().limit(page_size)
+            ListParams::default().limit(self.timeouts.page_size)
         } else {
             // Resource version "0" means that any version will do.
             ListParams::default().at("0")
@@ -335,7 +334,7 @@ impl<'a, T: Object> Watcher<'a, T> {
             let text = format!("{failure} ({known} known objects are kept)");
             self.publisher.report_failure(&[T::KIND], text);
         }
-        let retry_interval = self.timeouts.absent;
+        let retry_interval = self.timeouts.unavailable_kind_retry;
         // Subtract up to 20% as jitter.
         retry_interval.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
@@ -374,7 +373,8 @@ impl<'a, T: Object> Watcher<'a, T> {
     }
 
     /// Records a failure in the feed's status and logs one warning per outage. For 429 and 503, the
-    /// warning is deferred until the outage has lasted for [`Timeouts::busy`].
+    /// warning is deferred until the outage has lasted for
+    /// [`ApiTimeouts::overload_grace_period`].
     fn log_failure(&mut self, failure: &RequestError) {
         let kind = T::KIND;
         let mut error = failure.to_string();
@@ -396,8 +396,7 @@ impl<'a, T: Object> Watcher<'a, T> {
         let mut is_quiet = outage.warned;
         if matches!(failure.status(), Some(429 | 503)) {
             error = format!("waiting for the server: {error}");
-            let grace_period = self.timeouts.busy;
-            is_quiet |= outage.started_at.elapsed() < grace_period;
+            is_quiet |= outage.started_at.elapsed() < self.timeouts.overload_grace_period;
         }
         if is_quiet {
             tracing::debug!(%kind, error, "cannot watch objects");

@@ -16,11 +16,15 @@ use super::feed::Publisher;
 use crate::nodes::{Node, UplinkState};
 use access::ClientFactory;
 use follow::Watcher;
-pub use timeouts::Timeouts;
+pub use timeouts::ApiTimeouts;
 pub use write_events::{NodeEvent, Reporter};
 
 /// Watches Node and `UplinkState` objects and publishes them. Never returns.
-pub(super) async fn watch(client_factory: ClientFactory, timeouts: Timeouts, publisher: Publisher) {
+pub(super) async fn watch(
+    client_factory: ClientFactory,
+    timeouts: ApiTimeouts,
+    publisher: Publisher,
+) {
     tokio::join!(
         Watcher::<Node>::run(&client_factory, timeouts, &publisher),
         Watcher::<UplinkState>::run(&client_factory, timeouts, &publisher),

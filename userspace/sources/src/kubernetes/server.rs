@@ -13,14 +13,15 @@ use kube::{
 use serde_json::Value;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
-use super::{access::ClientFactory, error::RequestError, timeouts::Timeouts};
+use super::{access::ClientFactory, error::RequestError, timeouts::ApiTimeouts};
 
+const MIB: usize = 1024 * 1024;
 /// The maximum list response size in bytes, enough for about 10,000 of the largest Node objects.
-const MAX_LIST_LEN: usize = 128 << 20;
+const MAX_LIST_LEN: usize = 128 * MIB;
 /// The maximum watch event size in bytes. etcd limits objects to 1.5 MiB.
-const MAX_EVENT_LEN: usize = 16 << 20;
+const MAX_EVENT_LEN: usize = 16 * MIB;
 /// The maximum error response size in bytes.
-const MAX_STATUS_LEN: usize = 64 << 10;
+const MAX_STATUS_LEN: usize = 64 * 1024;
 
 /// Caps the number of threads creating clients. If a credential plugin hangs, every attempt leaks a
 /// thread.
@@ -32,7 +33,7 @@ const TRUNCATED_RESPONSE: &str = "the response from the API server was truncated
 #[derive(Clone)]
 pub(super) struct ApiClient {
     pub(super) client: Client,
-    pub(super) timeouts: Timeouts,
+    pub(super) timeouts: ApiTimeouts,
 }
 
 /// A streaming response body.
@@ -49,7 +50,7 @@ impl ApiClient {
     /// Creates a client from the current content of the kubeconfig or service account.
     pub(super) async fn connect(
         client_factory: &ClientFactory,
-        timeouts: Timeouts,
+        timeouts: ApiTimeouts,
     ) -> Result<Self, RequestError> {
         let client_factory = client_factory.clone();
         let create_client = async {
@@ -64,7 +65,7 @@ impl ApiClient {
         let creation_error = |error: &(dyn std::error::Error + 'static)| {
             RequestError::transport("cannot create an API client", error)
         };
-        let plugin_timeout = timeouts.whole;
+        let plugin_timeout = timeouts.list_or_credential_plugin;
         let client = timeout(plugin_timeout, create_client)
             .await
             .map_err(|_| {
@@ -118,7 +119,7 @@ impl ApiClient {
     }
 
     async fn send(&self, request: http::Request<Vec<u8>>) -> Result<ResponseBody, RequestError> {
-        let response_timeout = self.timeouts.answer;
+        let response_timeout = self.timeouts.response_start;
         let response = timeout(response_timeout, self.client.send(request.map(Body::from)))
             .await
             .map_err(|_| RequestError::idle_timeout(response_timeout))?
@@ -133,7 +134,7 @@ impl ApiClient {
             body: response.into_body(),
             buffer: BytesMut::new(),
             searched: 0,
-            read_timeout: self.timeouts.pause,
+            read_timeout: self.timeouts.body_stall,
         };
         if status.is_success() {
             return Ok(body);
@@ -194,7 +195,7 @@ impl ResponseBody {
         self.buffer
             .extend_from_slice(&frame.into_data().unwrap_or_default());
         if self.buffer.len() > max {
-            let max_mib = max >> 20;
+            let max_mib = max / MIB;
             return Err(RequestError::invalid_response(format!(
                 "it is longer than {max_mib} MiB"
             )));

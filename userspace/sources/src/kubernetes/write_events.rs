@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{access::ClientFactory, server::ApiClient, timeouts::Timeouts};
+use super::{access::ClientFactory, server::ApiClient, timeouts::ApiTimeouts};
 
 /// The maximum number of queued events. Any excess is dropped, but still appears in the agent's log
 /// and in `neighsteer incidents`.
@@ -64,7 +64,7 @@ async fn send_all(client_factory: ClientFactory, mut events: mpsc::Receiver<Node
             let client = match &mut client {
                 Some(client) => client,
                 empty_slot => empty_slot
-                    .insert(ApiClient::connect(&client_factory, Timeouts::default()).await?),
+                    .insert(ApiClient::connect(&client_factory, ApiTimeouts::default()).await?),
             };
             let object = event_object(&event, Timestamp::now());
             client.create(EVENTS_PATH, &object).await

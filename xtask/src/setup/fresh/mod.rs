@@ -52,7 +52,7 @@ pub(crate) struct Args {
     /// The Debian release to run on
     #[arg(long, value_enum, default_value_t = Release::Bookworm)]
     release: Release,
-    /// Install newer versions of QEMU and Open vSwitch first (bookworm)
+    /// Install newer versions of QEMU and Open vSwitch first. This is meant for bookworm
     #[arg(long)]
     with_newer: bool,
     /// Reuse the previous run's clone and build artifacts, but download the packages again

@@ -20,7 +20,7 @@ use crate::{
 
 /// Target number of flow replacements per second. A slow machine may achieve fewer.
 const REPLACEMENTS_PER_SECOND: u32 = 10;
-/// Pings per mirror and round. Pings that overlap a replacement are much slower, so a stable median
+/// Pings per variant and round. Pings that overlap a replacement are much slower, so a stable median
 /// needs many samples.
 const PINGS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ struct Samples {
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let mut variants =
         [MirrorKind::Reference, MirrorKind::Default].map(|kind| (kind, Samples::default()));
-    // Interleave the mirrors to cancel out drift in machine speed.
+    // Alternate between the reference mirror and the agent to cancel out drift in machine speed.
     for round in 1..=plan.rounds {
         for (kind, samples) in &mut variants {
             report_activity(format_args!("{}, round {round}", kind.name()));

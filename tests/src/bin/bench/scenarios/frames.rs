@@ -8,7 +8,7 @@ use neighsteer_tests::{
         Addresses, measure_known_neighbours, measure_new_neighbours, report_activity,
         trace_arp_reply,
     },
-    frames::who_has,
+    frames::broadcast_arp_request,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Trace, wait_until},
     performance::{Figure, variant},
 };
@@ -27,7 +27,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     // Each measurement waits for the daemons to go idle, so prevent row refreshes from keeping them
     // busy.
     node::set_age_threshold(lab, LONG_AGE_THRESHOLD_SECS)?;
-    for kind in [MirrorKind::Legacy, MirrorKind::Default] {
+    for kind in [MirrorKind::FanOut, MirrorKind::Default] {
         let _mirror = Mirror::start(lab, kind, LONG_AGE_THRESHOLD_SECS)?;
         measure_round(lab, kind, figures)?;
     }
@@ -80,7 +80,7 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
 fn trace_service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let flow = lab.service_flow(Network(1), SERVICE.into(), None)?;
     lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim_end()])?;
-    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE);
+    let request = broadcast_arp_request(GATEWAY_MAC, GATEWAY_IPV4, SERVICE);
     let trace = wait_until(TIMEOUT, "the agent's flow for a service", || {
         // `Err` retries until the request is steered. A failed trace ends the wait, hence the `??`.
         match lab.trace(&lab.uplink(), &request) {

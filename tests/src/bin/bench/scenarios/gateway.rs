@@ -60,8 +60,9 @@ const FAILOVERS_PER_ROUND: usize = 3;
 /// Cookie match for the agent's redirect flows, which rewrite the old MAC to the new one until
 /// the routers' MAC bindings are updated.
 const REDIRECT_COOKIE: &str = "cookie=0x6e65696772646972/-1";
-const KINDS: [MirrorKind; 4] = [
-    MirrorKind::Legacy,
+const COMPARED_VARIANTS: [MirrorKind; 4] = [
+    // No mirror runs: the bridge copies the announcement to every router.
+    MirrorKind::FanOut,
     MirrorKind::Reference,
     MirrorKind::Default,
     MirrorKind::NoRedirect,
@@ -71,7 +72,7 @@ const KINDS: [MirrorKind; 4] = [
 type Samples = Vec<Option<Duration>>;
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    for kind in KINDS {
+    for kind in COMPARED_VARIANTS {
         report_activity(kind.name());
         let samples = measure_round(lab, kind).context(kind.name())?;
         figures.push(figure(kind.name(), lab.state().udns, &samples));
@@ -112,8 +113,8 @@ fn measure_round(lab: &Lab, kind: MirrorKind) -> anyhow::Result<Samples> {
     insert_rows(lab, mac)?;
     let mut samples = Samples::new();
     for failover in 0..FAILOVERS_PER_ROUND {
-        if kind == MirrorKind::Legacy && failover > 0 {
-            // The announcement may have reached the pod's router, and missed others.
+        if kind == MirrorKind::FanOut && failover > 0 {
+            // With fan-out, some routers may have missed the last announcement. Reset all rows.
             lab.clear_mac_bindings()?;
             insert_rows(lab, mac)?;
         }
@@ -123,11 +124,11 @@ fn measure_round(lab: &Lab, kind: MirrorKind) -> anyhow::Result<Samples> {
         lab.sync()?;
         wait_until_idle(lab)?;
         // Let OVN's rate limit recover, so that it does not drop the announcement.
-        control_plane::wait_for_refill();
+        control_plane::wait_for_meter_refill();
 
         let old = mac;
         mac = random_mac();
-        let time = node::under_load(
+        let time = node::measure_under_load(
             |stop| send_datagrams(lab, stop),
             || fail_over(lab, old, mac),
         )?;

@@ -31,7 +31,7 @@ const PODS: usize = 5;
 const POOL_SIZE: usize = 20;
 /// Number of hosts targeted by a connection pool.
 const POOL_TARGETS: u16 = 20;
-/// Number of further hosts, each the target of one first ping.
+/// Number of additional hosts that are pinged once, to time a first contact.
 const PING_TARGETS: u16 = 10;
 /// Interval between opening pools. It leaves time for a retry so that every variant runs for the
 /// same duration.

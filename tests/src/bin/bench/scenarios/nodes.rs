@@ -71,7 +71,7 @@ pub(crate) fn measure(
 
     report_activity(format_args!("writing {rows} rows"));
     let start = Instant::now();
-    manifests.write("others", &node_list(node_count))?;
+    manifests.write_object("others", &node_list(node_count))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
     add_figure("static-written", "s", start.elapsed().as_secs_f64());
     // Retry, because a large node can take longer than a single `sync` timeout.

@@ -1,5 +1,5 @@
-//! Measures the round-trip time of a pod's first ping to a neighbour for each mirror, both on an
-//! idle node and under load. See [`crate::mirror`] for what a mirror does.
+//! Measures the round-trip time of a pod's first ping to a neighbour with each kind of mirror,
+//! both on an idle node and under load. See [`crate::mirror`] for what a mirror does.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     control_plane,
-    demo::{report_activity, together, wait_until_idle},
+    demo::{report_activity, simultaneous, wait_until_idle},
     frames::arp_reply,
     lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network, TCP_RETRY},
     performance::{Figure, variant},
@@ -41,7 +41,7 @@ const KINDS: [MirrorKind; 3] = [
     MirrorKind::Default,
 ];
 /// Chart name for the simultaneous connection measurements.
-const TOGETHER: &str = "together";
+const SIMULTANEOUS_CHART: &str = "together";
 
 /// Background load applied while the pod pings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,11 +104,11 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             }
             if load == Load::Idle {
                 report_activity(format_args!(
-                    "{}, {TOGETHER}, round {round}",
+                    "{}, {SIMULTANEOUS_CHART}, round {round}",
                     variant::OVN_ALONE
                 ));
                 // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
-                let fan_out = &mut Mirror::start(lab, MirrorKind::Legacy, AGE_THRESHOLD_SECS)?;
+                let fan_out = &mut Mirror::start(lab, MirrorKind::FanOut, AGE_THRESHOLD_SECS)?;
                 benchmark.measure_simultaneous(variant::OVN_ALONE, fan_out, ping_count)?;
             }
         }
@@ -159,7 +159,7 @@ impl PingBenchmark<'_> {
             send_replies(lab, refreshed_neighbour, REPLY_INTERVAL)?;
             mirror.settle()?;
             wait_until_idle(lab)?;
-            return node::under_load(
+            return node::measure_under_load(
                 |stop| generate_refreshes(lab, stop),
                 || self.measure_pings(kind, pod, mirror, ping_count),
             );
@@ -178,11 +178,11 @@ impl PingBenchmark<'_> {
         mirror: &mut Mirror<'_>,
         ping_count: u16,
     ) -> anyhow::Result<()> {
-        together::prepare(self.lab)?;
+        simultaneous::prepare(self.lab)?;
         for _ in 0..ping_count {
             mirror.settle()?;
-            for time in together::connect(self.lab, self.next_host())? {
-                self.record(TOGETHER, variant, time);
+            for time in simultaneous::connect(self.lab, self.next_host())? {
+                self.record(SIMULTANEOUS_CHART, variant, time);
             }
         }
         Ok(())
@@ -258,9 +258,13 @@ impl PingBenchmark<'_> {
             )?;
             // The burst exceeds OVN's rate limit, so the first packet may need a retry even
             // without an agent.
-            let times = self
-                .lab
-                .connect_together(&[pod], 1, host.into(), PING_TIMEOUT)?;
+            let connections_per_pod = 1;
+            let times = self.lab.connect_together(
+                &[pod],
+                connections_per_pod,
+                host.into(),
+                PING_TIMEOUT,
+            )?;
             return Ok(times.into_iter().flatten().next());
         }
         Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
@@ -284,8 +288,8 @@ impl PingBenchmark<'_> {
     fn next_host(&mut self) -> Ipv4Addr {
         self.hosts_allocated += 1;
         // Use host numbers 1 to 200 in each /24.
-        let [_, subnet] = (self.hosts_allocated / 200).to_be_bytes();
-        let [_, host] = (self.hosts_allocated % 200 + 1).to_be_bytes();
+        let subnet = u8::try_from(self.hosts_allocated / 200).unwrap_or(u8::MAX);
+        let host = u8::try_from(self.hosts_allocated % 200 + 1).unwrap_or(u8::MAX);
         Ipv4Addr::new(172, 18, 20 + subnet, host)
     }
 
@@ -304,7 +308,7 @@ impl PingBenchmark<'_> {
             Load::Idle => wait_until_idle(self.lab)?,
             Load::Burst => {
                 wait_until_idle(self.lab)?;
-                control_plane::wait_for_refill();
+                control_plane::wait_for_meter_refill();
             }
         }
         Ok(())
@@ -350,8 +354,7 @@ fn generate_refreshes(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
         }
         let (mac, ip) = refreshed_neighbour(number);
         lab.send_from_outside(&[reply((mac, ip))], Duration::ZERO)?;
-        // Each neighbour has one tick per second, so refreshing on every Nth tick averages one
-        // refresh per neighbour every N seconds.
+        // On average, this refreshes each neighbour's row once per `REFRESH_INTERVAL`.
         if tick % REFRESH_INTERVAL.as_secs() == 0 {
             node::refresh_source(lab, ip)?;
         }

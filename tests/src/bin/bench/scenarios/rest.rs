@@ -78,7 +78,7 @@ pub(crate) fn measure(
         cases,
         variant::OBSERVER,
         observers,
-        plan.rest_window,
+        plan.idle_window,
     )?);
     // Observers don't modify the bridge, so the same labs can provide the baseline, which has
     // no agents.
@@ -86,7 +86,7 @@ pub(crate) fn measure(
         cases,
         variant::LEGACY,
         Vec::new(),
-        plan.rest_window / 2,
+        plan.idle_window / 2,
     )?);
 
     let steering_agents = start_agents(|lab| node::start_agent(lab, &[]))?;
@@ -95,7 +95,7 @@ pub(crate) fn measure(
         cases,
         variant::DEFAULT,
         steering_agents,
-        plan.rest_window,
+        plan.idle_window,
     )?);
     Ok(())
 }

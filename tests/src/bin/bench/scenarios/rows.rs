@@ -54,7 +54,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             ));
             let mut mirror = Mirror::start(lab, kind, age_threshold)?;
             wait_until_idle(lab)?;
-            let metrics = node::under_load(
+            let metrics = node::measure_under_load(
                 |stop| generate_load(lab, plan, neighbour_count, stop),
                 || measure_window(lab, plan, &mut mirror),
             )?;

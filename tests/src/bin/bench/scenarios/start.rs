@@ -111,7 +111,7 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
 /// steering and convergence, in that order.
 fn measure_one_start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let frames = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
-    node::under_load(
+    node::measure_under_load(
         |stop| {
             while stop.recv_timeout(FRAME_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 lab.send_from_outside(&frames, Duration::ZERO)?;

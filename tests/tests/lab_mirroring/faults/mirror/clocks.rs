@@ -12,10 +12,10 @@ const MINUTE_MS: i64 = 60_000;
 #[tokio::test]
 async fn fast_clock_is_reported_and_writes_no_future_timestamps() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1"]).await;
+    mirror.insert_source_bindings(&["10.0.0.1"]).await;
     mirror.converge().await;
     mirror.step_clock(HOUR_MS);
-    mirror.source_learns(&["10.0.0.2"]).await;
+    mirror.insert_source_bindings(&["10.0.0.2"]).await;
     let is_ahead = |mirror: &MirrorHarness| match mirror.status().clock {
         ClockState::Ahead(ms) => (ms - HOUR_MS).abs() < MINUTE_MS,
         _ => false,
@@ -34,10 +34,10 @@ async fn fast_clock_is_reported_and_writes_no_future_timestamps() {
 #[tokio::test]
 async fn slow_clock_does_not_shorten_row_lifetime() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1"]).await;
+    mirror.insert_source_bindings(&["10.0.0.1"]).await;
     mirror.converge().await;
     mirror.step_clock(-HOUR_MS);
-    mirror.source_learns(&["10.0.0.2"]).await;
+    mirror.insert_source_bindings(&["10.0.0.2"]).await;
     mirror
         .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:77")])
         .await;
@@ -64,7 +64,9 @@ async fn slow_clock_does_not_shorten_row_lifetime() {
 #[tokio::test]
 async fn clock_steps_do_not_rewrite_unchanged_rows() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+        .await;
     mirror.converge().await;
     let writes_before = mirror.status().counters.writes.total();
 
@@ -99,7 +101,7 @@ async fn clock_steps_do_not_rewrite_unchanged_rows() {
 async fn agent_catches_up_after_rows_expire_during_downtime() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     mirror
-        .source_learns(&["10.0.0.1", "10.0.0.2", "10.0.0.3"])
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2", "10.0.0.3"])
         .await;
     mirror.converge().await;
     // While the agent is down, the followers' rows expire. One neighbour is removed, one changes
@@ -113,7 +115,7 @@ async fn agent_catches_up_after_rows_expire_during_downtime() {
     offline_changes.push(delete_binding("rtoe-GR_node", "10.0.0.1"));
     offline_changes.push(update_source_mac("10.0.0.3", "02:00:00:00:00:33"));
     mirror.write(&offline_changes).await;
-    mirror.source_learns(&["10.0.0.4"]).await;
+    mirror.insert_source_bindings(&["10.0.0.4"]).await;
     mirror.restart_mirror().await;
     let rows = mirror.converge().await;
 

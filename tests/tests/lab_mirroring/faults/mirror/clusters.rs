@@ -17,7 +17,7 @@ async fn start() -> MirrorHarness<Cluster> {
 async fn learn_twenty_neighbours(mirror: &MirrorHarness<Cluster>, round: u8) {
     let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-    mirror.source_learns(&ips).await;
+    mirror.insert_source_bindings(&ips).await;
 }
 
 /// Asserts that every neighbour learned in the first `rounds` rounds is mirrored to all followers.

@@ -20,7 +20,7 @@ use super::{MirrorHarness, delete_binding, follower_rows, update_source_mac};
 async fn deleted_follower_rows_are_restored() {
     const FOLLOWERS: usize = 20;
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1"]).await;
+    mirror.insert_source_bindings(&["10.0.0.1"]).await;
     mirror.converge().await;
     let deletions: Vec<_> = (1..=FOLLOWERS)
         .map(|number| delete_binding(&follower_port(number), "10.0.0.1"))
@@ -42,7 +42,9 @@ async fn deleted_datapath_does_not_block_other_followers() {
         .by_uuid(deleted_uuid)
         .into();
     mirror.write(&[delete_datapath]).await;
-    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+        .await;
     let has_refusals =
         |mirror: &MirrorHarness| mirror.status().counters.errors.missing_reference >= 2;
     mirror
@@ -68,7 +70,7 @@ async fn deleted_datapath_does_not_block_other_followers() {
         .group
         .followers
         .retain(|follower| *follower.external_port != *port);
-    mirror.regroup();
+    mirror.apply_group_changes();
     mirror.converge().await;
 }
 
@@ -93,7 +95,9 @@ async fn concurrent_inserts_are_tolerated() {
             }
         }
     });
-    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+        .await;
     mirror.converge().await;
     race.await.unwrap();
     mirror.converge().await;

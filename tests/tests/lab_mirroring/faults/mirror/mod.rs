@@ -43,6 +43,8 @@ use crate::faults::on_server::{self, Component, Subject};
 pub const AGE_THRESHOLD: &str = "300";
 /// One hour in milliseconds.
 pub const HOUR_MS: i64 = 3_600_000;
+/// Lets a mirror write without holding an OVSDB lock.
+const NO_LOCK: Option<&str> = None;
 
 /// Returns settings with short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
@@ -80,7 +82,7 @@ impl MirrorHarness {
 
     /// Replaces the mirror with a fresh one to simulate an agent crash.
     pub async fn restart_mirror(&mut self) {
-        self.mirroring = self.start_second_mirror(None).await;
+        self.mirroring = self.start_extra_mirror(NO_LOCK).await;
     }
 }
 
@@ -92,8 +94,14 @@ impl<S> MirrorHarness<S> {
         let clock_offset_ms = Arc::default();
         let settings = settings();
         let mirror = Mirror {
-            mirroring: start_mirroring(None, remotes.clone(), &group, &clock_offset_ms, settings)
-                .await,
+            mirroring: start_mirroring(
+                NO_LOCK,
+                remotes.clone(),
+                &group,
+                &clock_offset_ms,
+                settings,
+            )
+            .await,
             datapaths,
             group,
             settings,
@@ -105,7 +113,7 @@ impl<S> MirrorHarness<S> {
     }
 
     /// Starts a second mirror for the same routers. `lock` names the OVSDB lock it needs, if any.
-    pub async fn start_second_mirror(&self, lock: Option<&str>) -> Mirroring {
+    pub async fn start_extra_mirror(&self, lock: Option<&str>) -> Mirroring {
         let remotes = self.remotes.clone();
         start_mirroring(
             lock,
@@ -118,7 +126,7 @@ impl<S> MirrorHarness<S> {
     }
 
     /// Simulates the source learning `ips` by inserting a freshly timestamped row for each.
-    pub async fn source_learns(&self, ips: &[&str]) {
+    pub async fn insert_source_bindings(&self, ips: &[&str]) {
         let datapath = self.datapaths[0];
         let inserts: Vec<Operation> = ips
             .iter()
@@ -134,7 +142,7 @@ impl Mirror {
     }
 
     /// Notifies the mirror of changes to `self.group`.
-    pub fn regroup(&mut self) {
+    pub fn apply_group_changes(&mut self) {
         self.mirroring.regroup(&self.group);
     }
 
@@ -183,7 +191,8 @@ impl Subject for Mirror {
     }
 
     fn missing_writes(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
-        let members = GroupMembers::for_group(&self.group, Arc::default());
+        let no_node_ips = Arc::default();
+        let members = GroupMembers::for_group(&self.group, no_node_ips);
         let clock = Clock::shifted(Arc::clone(&self.clock_offset_ms));
         recompute(rows, &members, &self.settings, clock.now())
     }

@@ -21,12 +21,13 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorHarness, &Cable) + Send) {
         runtime.unwrap().block_on(async {
             let local = vec![server.remote()];
             let tcp = server.tcp_remote();
-            let mut mirror = MirrorHarness::with_server(server, local, FOLLOWERS).await;
+            let mut harness = MirrorHarness::with_server(server, local, FOLLOWERS).await;
             // The test uses the server's Unix socket. Only the mirror connects over the cable.
-            let remotes = std::mem::replace(&mut mirror.remotes, vec![tcp]);
-            mirror.mirroring = mirror.start_second_mirror(None).await;
-            mirror.remotes = remotes;
-            test(mirror, &cable).await;
+            let remotes = std::mem::replace(&mut harness.remotes, vec![tcp]);
+            let no_lock = None;
+            harness.mirroring = harness.start_extra_mirror(no_lock).await;
+            harness.remotes = remotes;
+            test(harness, &cable).await;
         });
     };
     cable.client.enter(run).unwrap();
@@ -34,21 +35,25 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorHarness, &Cable) + Send) {
 
 #[test]
 fn changes_during_network_outage_are_mirrored_afterwards() {
-    run_across_cable(async |mut mirror, cable| {
-        mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
-        mirror.converge().await;
+    run_across_cable(async |mut harness, cable| {
+        harness
+            .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+            .await;
+        harness.converge().await;
 
         cable.cut().unwrap();
-        mirror
+        harness
             .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:11")])
             .await;
-        mirror.source_learns(&["10.0.0.3"]).await;
-        mirror
-            .run_until("the probe to time out", |mirror| mirror.disconnects > 0)
+        harness.insert_source_bindings(&["10.0.0.3"]).await;
+        harness
+            .run_until("the inactivity probe to time out", |harness| {
+                harness.disconnects > 0
+            })
             .await;
 
         cable.reconnect().unwrap();
-        let rows = mirror.converge().await;
+        let rows = harness.converge().await;
         for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
             assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");
         }
@@ -58,19 +63,19 @@ fn changes_during_network_outage_are_mirrored_afterwards() {
 
 #[test]
 fn connection_resets_do_not_lose_writes() {
-    run_across_cable(async |mut mirror, cable| {
+    run_across_cable(async |mut harness, cable| {
         for round in 0..3 {
             let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
             let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-            mirror.source_learns(&ips).await;
-            let disconnects_before = mirror.disconnects;
+            harness.insert_source_bindings(&ips).await;
+            let disconnects_before = harness.disconnects;
             cable.reset().unwrap();
-            mirror
-                .run_until("the connection to drop", |mirror| {
-                    mirror.disconnects > disconnects_before
+            harness
+                .run_until("the connection to drop", |harness| {
+                    harness.disconnects > disconnects_before
                 })
                 .await;
-            let rows = mirror.converge().await;
+            let rows = harness.converge().await;
             for ip in ips {
                 assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), FOLLOWERS);
             }

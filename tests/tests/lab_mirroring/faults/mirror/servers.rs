@@ -19,7 +19,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
     for round in 0..5 {
         let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
         let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-        mirror.source_learns(&ips).await;
+        mirror.insert_source_bindings(&ips).await;
         // Kill the server at a different point of the burst in each round.
         mirror.run_for(Duration::from_millis(7 * round)).await;
         mirror.server.kill().unwrap();
@@ -56,7 +56,9 @@ async fn only_missing_rows_are_written_after_server_crash() {
 #[tokio::test]
 async fn latest_state_is_written_after_server_hang() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+        .await;
     mirror.converge().await;
     // The mirror may or may not receive this change before the server hangs.
     mirror
@@ -82,7 +84,9 @@ async fn latest_state_is_written_after_server_hang() {
 #[tokio::test]
 async fn stale_writes_do_not_undo_changes_after_reconnect() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror
+        .insert_source_bindings(&["10.0.0.1", "10.0.0.2"])
+        .await;
     mirror.converge().await;
     mirror
         .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:21")])
@@ -107,7 +111,7 @@ async fn stale_writes_do_not_undo_changes_after_reconnect() {
 #[tokio::test]
 async fn mirror_survives_schema_conversion() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    mirror.source_learns(&["10.0.0.1"]).await;
+    mirror.insert_source_bindings(&["10.0.0.1"]).await;
     mirror.converge().await;
 
     // Convert the running database to a newer schema with one more column.
@@ -132,7 +136,7 @@ async fn mirror_survives_schema_conversion() {
         .run_until("the monitor to be cancelled", is_disconnected)
         .await;
     mirror.client = southbound::writer(mirror.server.remote()).await.unwrap();
-    mirror.source_learns(&["10.0.0.2"]).await;
+    mirror.insert_source_bindings(&["10.0.0.2"]).await;
     let rows = mirror.converge().await;
     assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
 }
@@ -142,7 +146,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     let ips: Vec<String> = (0..30).map(|ip| format!("10.0.0.{ip}")).collect();
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-    mirror.source_learns(&ips).await;
+    mirror.insert_source_bindings(&ips).await;
     mirror.converge().await;
 
     // Remove the last follower and its rows, so that it can rejoin as a new one.
@@ -152,7 +156,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
         .map(|ip| delete_binding(&follower_port(FOLLOWERS), ip))
         .collect();
     mirror.group.followers.pop();
-    mirror.regroup();
+    mirror.apply_group_changes();
     mirror.converge().await;
     mirror.write(&deletions).await;
     mirror.server.kill().unwrap();
@@ -161,7 +165,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
         .await;
 
     mirror.group.followers = followers;
-    mirror.regroup();
+    mirror.apply_group_changes();
     mirror.run_for(Duration::from_millis(200)).await;
     mirror.restart_server().await;
     let rows = mirror.converge().await;

@@ -11,21 +11,28 @@ use super::{
     LOCK, MacVersion, StaticsHarness, changes, long_window_settings, node_ip, node_mac, settings,
 };
 
+/// Switches node 1 back and forth between a new MAC and its original one, `flaps` times in all.
+fn flap_node_mac(harness: &mut StaticsHarness, flaps: usize) {
+    let original = MacVersion(0);
+    let new = MacVersion(1);
+    for version in [new, original].into_iter().cycle().take(flaps) {
+        harness.set_node_mac(1, version);
+        harness.writer.rows.send_due_writes();
+    }
+}
+
 #[tokio::test]
 async fn flaps_within_one_window_write_only_the_net_change() {
     const FOLLOWERS: usize = 20;
     const NODES: u16 = 10;
     let mut harness = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     let commits_before = harness.history().static_row_transactions().len();
     let counters_before = harness.status().counters;
 
     // An even number of flaps ends on the original MAC.
-    for flap in 0..50 {
-        harness.set_node_mac(1, MacVersion(1 - flap % 2));
-        harness.writer.rows.send_due_writes();
-    }
+    flap_node_mac(&mut harness, 50);
     harness.converge_and_check_history().await;
     assert_eq!(
         harness.history().static_row_transactions().len(),
@@ -38,10 +45,7 @@ async fn flaps_within_one_window_write_only_the_net_change() {
     assert!(harness.status().counters.windows > counters_before.windows);
 
     // An odd number ends on the other MAC.
-    for flap in 0..51 {
-        harness.set_node_mac(1, MacVersion(1 - flap % 2));
-        harness.writer.rows.send_due_writes();
-    }
+    flap_node_mac(&mut harness, 51);
     harness.converge_and_check_history().await;
     let history = harness.history();
     let transactions = history.static_row_transactions();
@@ -61,15 +65,14 @@ async fn continuous_flapping_commits_at_most_once_per_window() {
     const FOLLOWERS: usize = 20;
     const NODES: u16 = 10;
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     let commits_before = harness.history().static_row_transactions().len();
     let counters_before = harness.status().counters;
-    let mut version = 0;
+    let mut versions = (1..=250).map(MacVersion).cycle();
     while harness.status().counters.windows < counters_before.windows + 4 {
         // Always use a new MAC, so that each window has something to write.
-        version = version % 250 + 1;
-        harness.set_node_mac(1, MacVersion(version));
+        harness.set_node_mac(1, versions.next().unwrap());
         harness.run_for(std::time::Duration::from_millis(10)).await;
     }
     harness.converge_and_check_history().await;
@@ -104,7 +107,7 @@ async fn existing_correct_rows_are_never_rewritten() {
     }
 
     let commits_before = harness.history().static_row_transactions().len();
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     assert_eq!(harness.status().counters.transactions, 0);
     assert_eq!(
@@ -123,6 +126,7 @@ async fn existing_correct_rows_are_never_rewritten() {
         changes(last, STATIC_MAC_BINDING).partition(|(_, row)| row.is_null());
     assert_eq!((deleted.len(), inserted.len()), (FOLLOWERS, FOLLOWERS));
 
+    // The agent writes MACs in upper case to mark the rows as its own.
     for (_, row) in inserted {
         assert_eq!(row["ip"], node_ip(CHANGED_NODE).to_string());
         assert_eq!(
@@ -143,7 +147,7 @@ async fn existing_correct_rows_are_never_rewritten() {
     )
     .await
     .unwrap();
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     assert_eq!(
         harness.history().static_row_transactions().len(),

@@ -18,8 +18,8 @@ async fn start() -> StaticsHarness<Cluster> {
 #[tokio::test]
 async fn lock_holder_finishes_writes_after_leader_is_killed() {
     let mut harness = start().await;
-    harness.plan();
-    harness.run_until_committed(2).await;
+    harness.submit_desired_state();
+    harness.run_until_transactions_committed(2).await;
     let state = tempfile::tempdir().unwrap();
     let (stop, other_writer) = run_in_background(harness.start_second_writer(&state).await);
     let leader = harness.server.leader().unwrap();
@@ -54,7 +54,7 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     // The lock holder exits. The other agent only has to write later changes.
     harness.writer = other_writer;
     harness.nodes.insert(node_ip(2), node_mac(2, MacVersion(2)));
-    harness.plan();
+    harness.submit_desired_state();
     harness
         .run_until("the lock to be acquired", |harness| {
             harness.lock_state() == LockState::Held
@@ -70,10 +70,12 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
 #[tokio::test]
 async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
     let mut harness = start().await;
-    harness.plan();
+    harness.submit_desired_state();
     for round in 1..=3 {
         let committed = harness.status().counters.transactions;
-        harness.run_until_committed(committed + 1).await;
+        harness
+            .run_until_transactions_committed(committed + 1)
+            .await;
         let disconnects_before = harness.disconnects;
         harness.server.transfer_leadership().unwrap();
         harness

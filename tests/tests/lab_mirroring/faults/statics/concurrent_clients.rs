@@ -19,14 +19,15 @@ async fn conflicting_insert_affects_only_one_row() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
     let mut harness = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
-    harness.plan();
+    harness.submit_desired_state();
 
     // Make sure the writer builds its transaction before it sees the conflicting insert.
     harness.wait_until_due().await;
     let port = &harness.gateways[2].port;
     let ip = node_ip(2).to_string();
     let override_dynamic_mac = false;
-    let foreign_insert = northbound::insert(port, &ip, FOREIGN_MAC, override_dynamic_mac);
+    let foreign_insert =
+        northbound::insert_static_binding(port, &ip, FOREIGN_MAC, override_dynamic_mac);
     let results = harness.write(&[foreign_insert]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
@@ -42,8 +43,7 @@ async fn conflicting_insert_affects_only_one_row() {
     let rows = harness.converge().await;
     let foreign_row = rows.iter().find(|row| row.uuid == uuid).unwrap();
     assert_eq!(foreign_row.mac, FOREIGN_MAC.parse().ok());
-    let conflicting_rows = harness.status().in_the_way;
-    assert_eq!(conflicting_rows, 1);
+    assert_eq!(harness.status().conflicting_rows(), 1);
 
     let counters = harness.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
@@ -61,7 +61,7 @@ async fn row_taken_over_just_before_deletion_is_kept() {
     const FOLLOWERS: usize = 2;
     const NODES: u16 = 10;
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
     let takeover = Operation::update(STATIC_MAC_BINDING)
@@ -69,7 +69,7 @@ async fn row_taken_over_just_before_deletion_is_kept() {
         .set("mac", node_mac(10, MacVersion(0)).to_string());
     harness.write(&[takeover.into()]).await;
     harness.mode = Mode::Withdraw;
-    harness.plan();
+    harness.submit_desired_state();
     harness.writer.rows.send_due_writes();
     assert_eq!(harness.status().in_flight, 1);
     let rows = harness.converge().await;
@@ -105,7 +105,7 @@ fn random_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) ->
         .filter(Clause::equal("logical_port", &*port))
         .filter(Clause::equal("ip", &*ip));
     match random.u8(..6) {
-        0 | 1 => northbound::insert(&port, &ip, &mac, random.bool()),
+        0 | 1 => northbound::insert_static_binding(&port, &ip, &mac, random.bool()),
         2 => update.set("mac", mac).into(),
         3 => update.set("override_dynamic_mac", random.bool()).into(),
         _ => Operation::delete(STATIC_MAC_BINDING)
@@ -149,7 +149,7 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
 
     for mode in modes.iter().cycle() {
         harness.mode = *mode;
-        harness.plan();
+        harness.submit_desired_state();
         harness.run_for(Duration::from_millis(300)).await;
         if other_client.is_finished() {
             break;
@@ -162,7 +162,7 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
     );
     for mode in [Mode::Withdraw, Mode::Write] {
         harness.mode = mode;
-        harness.plan();
+        harness.submit_desired_state();
         harness.converge_and_check_history().await;
     }
     println!("{:?}", harness.status().counters);
@@ -181,23 +181,25 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
         Mode::Write,
     ] {
         harness.mode = mode;
-        harness.plan();
+        harness.submit_desired_state();
         let committed = harness.status().counters.transactions;
         if mode != Mode::Retain {
-            harness.run_until_committed(committed + 2).await;
+            harness
+                .run_until_transactions_committed(committed + 2)
+                .await;
         }
     }
 
     harness.converge_and_check_history().await;
     harness.mode = Mode::Retain;
-    harness.plan();
+    harness.submit_desired_state();
     // `Retain` corrects existing rows but never inserts new ones.
     let deletion = Operation::delete(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));
     harness.write(&[deletion.into()]).await;
     harness.nodes.insert(node_ip(2), node_mac(2, MacVersion(1)));
-    harness.plan();
+    harness.submit_desired_state();
     let inserted = harness.status().counters.writes.inserted;
     harness
         .run_until("the existing rows to be corrected", |harness| {
@@ -206,6 +208,6 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
         .await;
     assert_eq!(harness.status().counters.writes.inserted, inserted);
     harness.mode = Mode::Withdraw;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
 }

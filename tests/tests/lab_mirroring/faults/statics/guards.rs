@@ -20,7 +20,7 @@ const MASQUERADE_ROWS: usize = 4;
 #[tokio::test]
 async fn router_deleted_before_commit_is_skipped() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     let deleted_gateways = [3, 7];
     for gateway in deleted_gateways {
         harness.delete_router(gateway).await;
@@ -49,9 +49,10 @@ async fn router_deleted_before_commit_is_skipped() {
 #[tokio::test]
 async fn rows_are_removed_promptly_when_router_is_deleted() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     // Every transaction includes rows for all routers.
-    harness.run_until_committed(2).await;
+    let transactions = 2;
+    harness.run_until_transactions_committed(transactions).await;
     harness.delete_router(5).await;
     let guard_has_failed =
         |harness: &StaticsHarness| harness.status().counters.errors.guard_failed > 0;
@@ -71,20 +72,20 @@ async fn rows_are_removed_promptly_when_router_is_deleted() {
 #[tokio::test]
 async fn recreated_router_is_populated_after_replanning() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.delete_router(2).await;
     let recreated = Gateway {
         router: Uuid::random(),
         port_row: Uuid::random(),
         port: Arc::clone(&harness.gateways[2].port),
     };
-    harness.write(&northbound::add(&recreated)).await;
-    // After a guard fails, the writer bars (skips) the port until it is replanned.
-    let guard_has_failed = |harness: &StaticsHarness| harness.status().barred_ports == 1;
+    harness.write(&northbound::insert_gateway(&recreated)).await;
+    // After a guard fails, the writer skips the port until it is replanned.
+    let guard_has_failed = |harness: &StaticsHarness| harness.status().ports_in_backoff() == 1;
     harness.run_until("a guard failure", guard_has_failed).await;
     harness.targets[2].port_row = Some(recreated.port_row);
     harness.gateways[2] = recreated;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
 }
 
@@ -140,7 +141,7 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
         port_row: Uuid::random(),
         port: Arc::clone(&second.port),
     };
-    harness.write(&northbound::add(&recreated)).await;
+    harness.write(&northbound::insert_gateway(&recreated)).await;
     assert_eq!(failed_guard_index(batch(&[first, second])).await, 1);
 
     // The port is renamed.

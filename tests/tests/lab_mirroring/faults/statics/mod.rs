@@ -44,26 +44,21 @@ const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
 
 /// Returns settings with small transactions and short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
+    let (debounce_ms, max_delay_ms) = (100, 500);
     Settings {
-        // The batching window, and its upper limit.
-        gather_ms: 100,
-        most_gather_ms: 500,
         chunk_rows: 100,
-        // How long to wait for a committed write to show up in the monitor.
-        unseen_ms: 1_000,
         retry: Retry::new(100, 500),
         ..Settings::default()
     }
+    .with_batching(debounce_ms, max_delay_ms)
+    .with_report_wait_ms(1_000)
 }
 
 /// Returns settings with a batching window long enough to span several test steps, even on a busy
 /// machine.
 pub fn long_window_settings() -> Settings {
-    Settings {
-        gather_ms: 2_000,
-        most_gather_ms: 10_000,
-        ..settings()
-    }
+    let (debounce_ms, max_delay_ms) = (2_000, 10_000);
+    settings().with_batching(debounce_ms, max_delay_ms)
 }
 
 /// Returns a node's address: IPv4 for even numbers, IPv6 for odd ones.
@@ -138,7 +133,9 @@ impl<S> StaticsHarness<S> {
         settings: Settings,
     ) -> Self {
         let client = Statics::connect_client(remotes[0].clone()).await;
-        let gateways = northbound::gateways(&client, followers).await.unwrap();
+        let gateways = northbound::create_gateways(&client, followers)
+            .await
+            .unwrap();
         let state = tempfile::tempdir().unwrap();
         let writer = StaticWriter::start(LOCK, remotes.clone(), state.path(), settings.clone());
         let target = |gateway: &Gateway| Target {
@@ -171,7 +168,7 @@ impl<S> StaticsHarness<S> {
         for gateway in &self.gateways {
             for ip in ["169.254.0.2", "169.254.0.4", "fd69::2", "fd69::4"] {
                 let override_dynamic_mac = ip != "fd69::4";
-                inserts.push(northbound::insert(
+                inserts.push(northbound::insert_static_binding(
                     &gateway.port,
                     ip,
                     "0a:58:a9:fe:00:02",
@@ -180,10 +177,11 @@ impl<S> StaticsHarness<S> {
             }
         }
         let override_dynamic_mac = false;
+        let unknown_node = 9_999;
         for port in FOREIGN_PORTS.iter().chain([&SOURCE]) {
-            for node in [1, 2, 9_999] {
+            for node in [1, 2, unknown_node] {
                 let ip = node_ip(node).to_string();
-                inserts.push(northbound::insert(
+                inserts.push(northbound::insert_static_binding(
                     port,
                     &ip,
                     "0a:58:00:00:00:01",
@@ -214,7 +212,7 @@ impl<S> StaticsHarness<S> {
 
     /// Deletes a gateway router from the database without notifying the writer.
     pub async fn delete_router(&self, gateway_index: usize) {
-        self.write(&[northbound::remove(&self.gateways[gateway_index])])
+        self.write(&[northbound::delete_gateway(&self.gateways[gateway_index])])
             .await;
     }
 
@@ -230,7 +228,7 @@ impl<S> StaticsHarness<S> {
     }
 
     /// Runs the agent's loop until it has committed `transactions` transactions in total.
-    pub async fn run_until_committed(&mut self, transactions: u64) {
+    pub async fn run_until_transactions_committed(&mut self, transactions: u64) {
         self.run_until("the transactions to be committed", |harness| {
             harness.status().counters.transactions >= transactions
         })
@@ -247,8 +245,7 @@ impl Statics {
                 .iter()
                 .map(|(ip, mac)| (*ip, WantedBinding::Binding(*mac)))
                 .collect(),
-            // This node's own addresses.
-            own: BTreeSet::new(),
+            ..BridgeBindings::default()
         };
         WantedBindings {
             bridges: [(BRIDGE.into(), bridge)].into(),
@@ -280,7 +277,7 @@ impl Statics {
     }
 
     /// Passes the current desired state to the writer.
-    pub fn plan(&mut self) {
+    pub fn submit_desired_state(&mut self) {
         // Keep a deleted port only while the writer still has it on record.
         let remembered = self.writer.rows.remembered_ports();
         let mut targets = self.targets.clone();
@@ -294,7 +291,7 @@ impl Statics {
     /// Changes a node's MAC and replans.
     pub fn set_node_mac(&mut self, node: u16, version: MacVersion) {
         self.nodes.insert(node_ip(node), node_mac(node, version));
-        self.plan();
+        self.submit_desired_state();
     }
 
     /// Notifies the writer that a gateway router has been deleted.
@@ -303,7 +300,7 @@ impl Statics {
         target.port_row = None;
         target.bridge = None;
         target.treatment = Treatment::Gone;
-        self.plan();
+        self.submit_desired_state();
     }
 
     pub fn status(&self) -> Status {

@@ -7,18 +7,20 @@ use super::{MacVersion, StaticsHarness, node_ip};
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 100;
 /// Transactions needed to write all rows, at 100 rows per transaction.
-const CHUNKS: u64 = 20;
+const TOTAL_TRANSACTIONS: u64 = 20;
 
 #[tokio::test]
 async fn only_missing_rows_are_written_after_server_crash() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     let mut committed = 0;
     // Kill the server at a different point of the plan in each round.
-    for chunks in [1, 4, 8] {
-        harness.run_until_committed(committed + chunks).await;
+    for (transactions, delay_ms) in [(1, 1), (4, 4), (8, 8)] {
+        harness
+            .run_until_transactions_committed(committed + transactions)
+            .await;
         // Also vary how far the next transaction has progressed.
-        harness.run_for(Duration::from_millis(chunks)).await;
+        harness.run_for(Duration::from_millis(delay_ms)).await;
         harness.server.kill().unwrap();
         let disconnects_before = harness.disconnects;
         harness
@@ -51,8 +53,10 @@ async fn only_missing_rows_are_written_after_server_crash() {
 #[tokio::test]
 async fn latest_state_is_written_after_server_hang() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
-    harness.run_until_committed(CHUNKS / 4).await;
+    harness.submit_desired_state();
+    harness
+        .run_until_transactions_committed(TOTAL_TRANSACTIONS / 4)
+        .await;
     harness.server.pause().unwrap();
     harness
         .run_until("the probe to time out", |harness| harness.disconnects > 0)
@@ -61,7 +65,7 @@ async fn latest_state_is_written_after_server_hang() {
     harness.set_node_mac(2, MacVersion(1));
     harness.set_node_mac(NODES - 1, MacVersion(1));
     harness.nodes.remove(&node_ip(4));
-    harness.plan();
+    harness.submit_desired_state();
     harness.server.resume().unwrap();
     harness.converge_and_check_history().await;
 }
@@ -69,7 +73,7 @@ async fn latest_state_is_written_after_server_hang() {
 #[tokio::test]
 async fn only_net_changes_are_written_after_outage() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge().await;
     let before = harness.status().counters.writes;
     let committed = harness.history().static_row_transactions().len();
@@ -108,20 +112,19 @@ async fn only_net_changes_are_written_after_outage() {
 #[tokio::test]
 async fn follower_rejoining_during_server_hang_is_not_rewritten() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge().await;
     let before = harness.status().counters;
     let target = harness.targets.pop().unwrap();
-    harness.plan();
-    // This round trip gives the monitor time to drop the port. The writer does not see that update
-    // yet.
+    harness.submit_desired_state();
+    // Read the rows only to wait for the server, which meanwhile stops monitoring the follower's
+    // port. The writer does not see that update yet.
     harness.rows().await;
     harness.server.pause().unwrap();
     harness.targets.push(target);
-    harness.plan();
-    let batching_window_ms = harness.settings.gather_ms;
+    harness.submit_desired_state();
     harness
-        .run_for(Duration::from_millis(3 * batching_window_ms))
+        .run_for(Duration::from_millis(3 * harness.settings.debounce_ms()))
         .await;
     harness.server.resume().unwrap();
     harness.converge_and_check_history().await;

@@ -9,7 +9,7 @@ async fn writer_works_without_state_directory() {
     const NODES: u16 = 20;
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
     std::fs::remove_dir_all(harness.state.path()).unwrap();
-    harness.plan();
+    harness.submit_desired_state();
     harness.converge_and_check_history().await;
     harness.delete_router(0).await;
     harness.notify_router_deleted(0);

@@ -3,7 +3,7 @@
 //! The CLI may be older or newer than the agent, so missing fields use their defaults and unknown
 //! fields and enum values are tolerated.
 //!
-//! A `Word` is a `&'static str`, which the `word` helpers deserialise. The `retired` serialisers
+//! Static strings are deserialised by interning them. The `obsolete_fields` serialisers
 //! add obsolete fields that remain part of the JSON format.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -13,7 +13,7 @@ use neighsteer_contract::status::Problem;
 use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
 use serde::{Deserialize, Serialize};
 
-use super::retired;
+use super::obsolete_fields;
 pub use crate::agent::ebpf::datapath_status::DatapathStatus;
 use crate::{
     agent::{
@@ -29,8 +29,8 @@ use crate::{
         healing,
         mode::NodeMode,
         model::{Desired, Model},
+        static_str::{self, StaticStr},
         steering::{BridgeSteering, Statuses, lasting::Lasting},
-        word::{self, Word},
     },
     diagnosis::incidents::{Incident, Incidents},
     ids::Mac,
@@ -46,8 +46,8 @@ use crate::{
 #[serde(default)]
 pub(crate) struct AgentStatus {
     /// The agent's version.
-    #[serde(deserialize_with = "word::one")]
-    pub(crate) version: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub(crate) version: StaticStr,
     /// The node name, taken from `--node-name`, the Node object, `host-k8s-nodename` or the
     /// hostname, in that order.
     pub(crate) node: String,
@@ -68,15 +68,15 @@ pub(crate) struct AgentStatus {
     /// considered converged, but suspended bridges are not.
     pub(crate) settled: bool,
     /// Connection state for each database.
-    #[serde(deserialize_with = "word::keys")]
-    pub(crate) databases: BTreeMap<Word, DatabaseStatus>,
+    #[serde(deserialize_with = "static_str::keys")]
+    pub(crate) databases: BTreeMap<StaticStr, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
-    #[serde(serialize_with = "retired::groups")]
+    #[serde(serialize_with = "obsolete_fields::groups")]
     pub(crate) groups: Vec<GroupStatus>,
     /// Routers, ports, bridges and settings excluded from the topology, and why.
     pub(crate) skipped: Vec<Skipped>,
     /// The state of the eBPF program on each interface.
-    #[serde(serialize_with = "retired::datapath")]
+    #[serde(serialize_with = "obsolete_fields::datapath")]
     pub(crate) datapath: Vec<DatapathStatus>,
     /// The state of each bridge's flows, no-flood flags and static FDB entry.
     pub(crate) steering: Vec<BridgeSteering>,
@@ -86,7 +86,7 @@ pub(crate) struct AgentStatus {
     #[serde(deserialize_with = "or_default")]
     pub(crate) mirror_lock: Option<LockState>,
     /// Mirror status for each bridge.
-    #[serde(serialize_with = "retired::mirror")]
+    #[serde(serialize_with = "obsolete_fields::mirror")]
     pub(crate) mirror: BTreeMap<String, mirror::Status>,
     /// Redirect status for each bridge. Empty with `--no-redirect`.
     pub(crate) redirects: BTreeMap<String, redirect::Status>,
@@ -240,7 +240,7 @@ pub(crate) struct StatusInputs<'a> {
     /// The `northd_internal_version` option from the OVN databases.
     pub(crate) northd_version: Option<&'a str>,
     pub(crate) paused: bool,
-    pub(crate) databases: &'a BTreeMap<Word, DatabaseStatus>,
+    pub(crate) databases: &'a BTreeMap<StaticStr, DatabaseStatus>,
     pub(crate) desired: &'a Desired,
     pub(crate) steering: &'a Statuses,
     pub(crate) datapath: Vec<DatapathStatus>,
@@ -293,8 +293,8 @@ pub struct DatabaseStatus {
     pub disconnects: u64,
     /// How many connections and connection attempts have failed, by
     /// [`SessionError::cause`](crate::ovsdb::SessionError::cause).
-    #[serde(deserialize_with = "word::keys")]
-    pub reconnects: BTreeMap<Word, u64>,
+    #[serde(deserialize_with = "static_str::keys")]
+    pub reconnects: BTreeMap<StaticStr, u64>,
 }
 
 /// The gateway routers that share one bridge.
@@ -320,8 +320,8 @@ pub struct GroupStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<String>,
     /// Why invalid frames still reach the bridge even though dropping is enabled.
-    #[serde(deserialize_with = "word::option")]
-    pub no_drop: Option<Word>,
+    #[serde(deserialize_with = "static_str::option")]
+    pub no_drop: Option<StaticStr>,
     /// The gateway router that ARP and NDP frames are steered to.
     pub source: String,
     /// Gateway routers that the source's bindings are mirrored to.
@@ -349,6 +349,11 @@ impl Default for GroupStatus {
 }
 
 impl GroupStatus {
+    /// A description and suggested fix if the bridge's port and the routers have different MACs.
+    pub(crate) fn mac_mismatch(&self) -> Option<&str> {
+        self.mac_trouble.as_deref()
+    }
+
     /// Returns `true` if the uplink uses DPDK. The JSON only exposes this through the `not_counted`
     /// message.
     pub(crate) fn is_dpdk(&self) -> bool {
@@ -358,7 +363,7 @@ impl GroupStatus {
     /// Builds the status for `group`. `no_drop` is the reason, if any, that invalid frames can't be
     /// dropped before they reach the bridge.
     #[must_use]
-    pub fn new(group: &BridgeGroup, no_drop: Option<Word>) -> Self {
+    pub fn new(group: &BridgeGroup, no_drop: Option<StaticStr>) -> Self {
         Self {
             no_drop,
             bridge: group.bridge.to_string(),

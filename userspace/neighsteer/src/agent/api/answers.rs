@@ -30,11 +30,12 @@ pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorM
     }
 }
 
-/// Converts a neighbour. `routers_not_read` and `record` fill the fields that the original lacks.
+/// Converts a neighbour. The original lacks the number of routers whose rows are not monitored,
+/// and the evidence of whether the neighbour is reachable.
 pub(crate) fn neighbor(
     original: ListedNeighbour,
-    routers_not_read: usize,
-    record: neighbors::Record,
+    unmonitored_routers: usize,
+    reachability: neighbors::Record,
 ) -> Neighbor {
     let claims = original.claims.into_iter().map(|claim| neighbors::Claim {
         mac: claim.mac,
@@ -66,8 +67,8 @@ pub(crate) fn neighbor(
         routers: original.routers,
         others: original.others,
         asked_by: original.asked_by,
-        routers_not_read,
-        record,
+        routers_not_read: unmonitored_routers,
+        record: reachability,
     }
 }
 
@@ -77,12 +78,13 @@ pub(crate) fn bridge_audit<F: Display>(
     resolver_lease: Option<bool>,
     verdict: audit::Verdict<String>,
 ) -> audit::Audit<String, F> {
-    let lookups = bridge.lookups.iter().map(|frame| audit::Lookups {
-        frame: variant_name(frame.frame),
-        lookups: frame.lookups.try_into().unwrap_or(u32::MAX),
-        over_limit: frame.over_limit,
-        routers: frame.routers.try_into().unwrap_or(u32::MAX),
-        source: frame.source,
+    let lookups = bridge.lookups.iter().map(|trace| audit::Lookups {
+        frame: variant_name(trace.frame),
+        lookups: trace.lookups.try_into().unwrap_or(u32::MAX),
+        over_limit: trace.over_limit,
+        routers: trace.routers.try_into().unwrap_or(u32::MAX),
+        // Whether the source router received the frame.
+        source: trace.source,
     });
     audit::Audit {
         bridge: bridge.bridge.to_string(),
@@ -146,10 +148,10 @@ mod tests {
             "claims": [{"mac": mac(1), "port": "eth1", "asked": 1, "answered": 2, "announced": 3, "first_ms": 4, "last_ms": 5}],
             "source": mac(2), "host": mac(3), "node": mac(4), "port": "eth2", "routers": 6, "others": 8, "asked_by": ["blue"],
         });
-        let routers_not_read = 0;
+        let unmonitored_routers = 0;
         let entry = neighbor(
             ListedNeighbour::deserialize(&original).unwrap(),
-            routers_not_read,
+            unmonitored_routers,
             neighbors::Record::default(),
         );
         let mut json = to_value(entry).unwrap();

@@ -6,9 +6,9 @@ pub(crate) mod answers;
 pub(crate) mod http;
 pub mod metrics;
 pub(crate) mod named;
+mod obsolete_fields;
 pub(crate) mod problems;
 mod readiness;
-mod retired;
 pub mod socket;
 
 #[cfg(not(without_released))]

@@ -6,7 +6,7 @@ use super::socket::Command;
 
 /// Adds a `node` field (`node_name` for neighbours) to the response object, or to each object in an
 /// array. Existing fields and responses keyed by bridge are left unchanged.
-pub(crate) fn with_node_name(command: Command, mut response: Value, node: &str) -> Value {
+pub(crate) fn with_node_name(command: Command, response: Value, node: &str) -> Value {
     let field = match command {
         // These responses are keyed by bridge, so released clients would mistake `node` for a
         // bridge name.
@@ -16,6 +16,12 @@ pub(crate) fn with_node_name(command: Command, mut response: Value, node: &str) 
         Command::Neighbours => "node_name",
         _ => "node",
     };
+    with_node_field(response, field, node)
+}
+
+/// Sets `field` to `node` in the response object, or in each object of an array, unless the field
+/// already exists.
+pub(super) fn with_node_field(mut response: Value, field: &str, node: &str) -> Value {
     let objects = match &mut response {
         Value::Array(values) => values.as_mut_slice(),
         value => std::slice::from_mut(value),

@@ -8,7 +8,7 @@ use crate::{
     mirror::{self, Recipients},
     ovsdb::LockState,
     plural::count,
-    statics::{self, Warning},
+    statics::Warning,
 };
 
 /// Advice shown when no known Node object matches this node.
@@ -51,8 +51,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     problems.extend(status.steering.iter().flat_map(bridge_problems));
     for group in &status.groups {
         let cannot_drop_reason = group.no_drop;
-        let mac_mismatch = group.mac_trouble.as_deref();
-        let reasons = cannot_drop_reason.into_iter().chain(mac_mismatch);
+        let reasons = cannot_drop_reason.into_iter().chain(group.mac_mismatch());
         problems.extend(
             reasons.map(|reason| Problem::new(format!("bridge {}: {reason}", group.bridge))),
         );
@@ -129,10 +128,7 @@ fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
         Some(mode) => !mode.packet_ins,
         // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
         // recognised by its lack of a neighbour limit.
-        None => {
-            let neighbour_limit = mirror.most_neighbours;
-            mirror.recipients == Recipients::All && neighbour_limit > 0
-        }
+        None => mirror.recipients == Recipients::All && mirror.neighbour_limit() > 0,
     }
 }
 
@@ -170,12 +166,9 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         }
     }
 
-    let statics::Status {
-        held: awaiting_retry,
-        in_the_way: conflicting,
-        unreadable: with_invalid_ip,
-        ..
-    } = nodes.static_rows;
+    let awaiting_retry = nodes.static_rows.rows_in_backoff();
+    let conflicting = nodes.static_rows.conflicting_rows();
+    let with_invalid_ip = nodes.static_rows.unreadable;
     if awaiting_retry > 0 {
         problems.push(Problem::new(format!(
             "the agent will retry {} later, because the database refused the write or another \

@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     agent::{
-        errors::chain,
+        errors::format_error_chain,
         messages::{Message, Probe, SETTINGS},
         process::{
             lock::{LockError, NodeLock, is_full},
@@ -108,8 +108,9 @@ impl Call {
     pub(crate) fn answer(self, execute: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>) {
         if !self.reply_to.is_closed() {
             let _activity = Activity::begin("answering a command");
-            let value = execute(self.command)
-                .unwrap_or_else(|error| serde_json::json!({ "error": chain(&*error) }));
+            let value = execute(self.command).unwrap_or_else(
+                |error| serde_json::json!({ "error": format_error_chain(&*error) }),
+            );
             // The client may have disconnected, which is fine.
             drop(self.reply_to.send(value));
         }

@@ -15,7 +15,7 @@ use crate::{
     agent::{
         clock::Clock,
         db::transact::{self, TableWriter},
-        errors::chain,
+        errors::format_error_chain,
     },
     ids::Mac,
     mirror::{
@@ -174,11 +174,11 @@ impl Mirrors {
     pub fn set_shared_lookup(
         &mut self,
         active_bridges: &BTreeSet<Arc<str>>,
-        used_pairs: &[(Arc<str>, IpAddr)],
+        needed_rows: &[(Arc<str>, IpAddr)],
     ) {
         for (bridge, mirror) in &mut self.set.mirrors {
             let pairs = if active_bridges.contains(bridge) {
-                Some(used_pairs)
+                Some(needed_rows)
             } else {
                 None
             };
@@ -321,13 +321,13 @@ impl Mirrors {
                 {
                     self.storage_error = Some(cause.to_string());
                 }
-                tracing::warn!(%bridge, rows, error = %chain(&error), "a MAC binding transaction failed");
+                tracing::warn!(%bridge, rows, error = %format_error_chain(&error), "a MAC binding transaction failed");
                 let failure = batch.failure(&error);
                 if matches!(
                     failure.kind,
                     FailureKind::Refused | FailureKind::Unavailable
                 ) {
-                    self.health.on_refusal(chain(&error));
+                    self.health.on_refusal(format_error_chain(&error));
                 }
                 mirror.on_failure(batch.id, &failure, now);
             }

@@ -26,7 +26,7 @@ use crate::{
         clock::Clock,
         config::{Config, Connection, NodeConfig},
         db::{connect::Databases, locks::lock_name},
-        errors::chain,
+        errors::format_error_chain,
         mode::NodeMode,
         model::Model,
         state::StateFile,
@@ -67,11 +67,11 @@ pub struct NodeBindings {
     wanted: Option<WantedBindings>,
     /// The subset of `wanted` that [`Confirmations`] allows us to write.
     confirmed: Option<WantedBindings>,
-    /// How followers resolve node IPs, and why. `None` until `wanted` is known.
+    /// How followers resolve node IPs, and why. `None` until the Node objects have been read.
     strategy: Option<(Strategy, StrategyReason)>,
-    /// `rows.can_write()` as of the last `sync_with_rows`. If false, other nodes' IPs that lack
+    /// Whether static bindings could be written at the last check. If not, other nodes' IPs that lack
     /// static bindings are mirrored.
-    could_write: bool,
+    was_writable: bool,
     /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,
     /// Whether any of our rows were found at startup or by a later survey (a scan of the table).
@@ -89,6 +89,13 @@ pub struct NodeIps {
     /// Node addresses whose static bindings await confirmation. They aren't copied to all followers
     /// yet, because the source's first row for a node arrives before that confirmation.
     pub asked: BTreeSet<IpAddr>,
+}
+
+impl NodeIps {
+    /// Node addresses whose static bindings await confirmation.
+    pub(crate) fn into_unconfirmed_static_ips(self) -> BTreeSet<IpAddr> {
+        self.asked
+    }
 }
 
 /// Status of the node IP bindings.
@@ -151,7 +158,7 @@ impl NodeBindings {
             wanted: None,
             confirmed: None,
             strategy: None,
-            could_write: true,
+            was_writable: true,
             ipv4_only: config.connection.host.mode == NodeMode::Dpu,
         })
     }
@@ -182,14 +189,14 @@ impl NodeBindings {
             // The state of OVN-Kubernetes' own steering feature gate on each bridge.
             let gates = survey::read_gates(&connection, bridges).await;
             // Row ownership depends on whether OVN-Kubernetes steers each bridge. The table may be
-            // large, so skip the survey if that is still unknown for the same bridges.
+            // large, so skip the survey if it would be inconclusive on the same bridges as before.
             if previously_inconclusive == Some(survey::inconclusive_bridges(&gates)) {
                 return None;
             }
             match Survey::read(&connection, &local_routers, gates, &recorded_ports, &masquerade).await {
                 Ok(survey) => Some(InheritedRows::from(survey)),
                 Err(error) => {
-                    tracing::debug!(error = %chain(&error), "cannot read the static bindings of an earlier release");
+                    tracing::debug!(error = %format_error_chain(&error), "cannot read the static bindings of an earlier release");
                     None
                 }
             }
@@ -236,7 +243,7 @@ impl NodeBindings {
                     return Ok(false);
                 };
                 self.has_inherited_rows |= !found.ports.is_empty();
-                self.rows.inherit(found);
+                self.rows.merge_inherited_rows(found);
                 Ok(true)
             }
             changed = or_pending(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
@@ -253,14 +260,14 @@ impl NodeBindings {
         let rows = model.rows();
         let topology = model.topology();
         // A target is a router port whose static bindings we manage.
-        let remembered = self.rows.remembered_ports();
-        let mut targets = statics::targets(model.local_routers(), rows, topology, &remembered);
+        let ports_with_our_rows = self.rows.remembered_ports();
+        let mut targets =
+            statics::targets(model.local_routers(), rows, topology, &ports_with_our_rows);
         for target in &mut targets {
             let bridge = target.bridge.as_deref();
             if self.config.keep_rows || bridge.is_some_and(|bridge| !is_active(bridge)) {
-                // Pause writes to this router port, so that its rows stay unless a change is
-                // urgent.
-                target.pause_unless_urgent();
+                // Pause writes to this router port, unless its rows must be deleted at once.
+                target.keep_rows_unless_removal_is_urgent();
             }
         }
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
@@ -280,7 +287,8 @@ impl NodeBindings {
             self.wanted = Some(wanted);
         }
 
-        self.choose_strategy(&targets, northd_version(rows).map(|version| &**version));
+        let version: Option<&str> = northd_version(rows).map(AsRef::as_ref);
+        self.choose_strategy(&targets, version);
         let mode = if !steering || self.feed.is_none() {
             Mode::Withdraw
         } else {
@@ -366,11 +374,11 @@ impl NodeBindings {
         };
         let confirmed = self.confirmed(bridge).unwrap_or(bindings);
         let mut not_mirrored = confirmed.unmirrored_addresses(*strategy);
-        if !self.could_write {
+        if !self.was_writable {
             let written = self.rows.written_addresses(bridge);
-            not_mirrored.retain(|ip| written.contains(ip) || bindings.own.contains(ip));
+            not_mirrored.retain(|ip| written.contains(ip) || bindings.own_addresses().contains(ip));
         }
-        let unresolved = if *strategy == Strategy::Static {
+        let unconfirmed = if *strategy == Strategy::Static {
             self.confirmations.unresolved(bridge).collect()
         } else {
             BTreeSet::new()
@@ -378,7 +386,7 @@ impl NodeBindings {
         NodeIps {
             not_mirrored,
             // Until they are confirmed, followers get these addresses only on request.
-            asked: unresolved,
+            asked: unconfirmed,
         }
     }
 
@@ -413,13 +421,13 @@ impl NodeBindings {
     /// `observe_macs` changed something or because the northbound connection went up or down.
     pub fn sync_with_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
-        let has_inherited_macs = self
+        let needs_replan = self
             .rows
             .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers);
         let has_new_confirmations = std::mem::take(&mut self.has_new_confirmations);
-        let connection_changed = self.could_write != can_write;
-        self.could_write = can_write;
-        connection_changed || has_inherited_macs || has_new_confirmations
+        let connection_changed = self.was_writable != can_write;
+        self.was_writable = can_write;
+        connection_changed || needs_replan || has_new_confirmations
     }
 
     /// Logs warnings that are new since the previous plan.
@@ -431,10 +439,10 @@ impl NodeBindings {
         for warning in new.by_ref().take(MAX_LOGGED_WARNINGS) {
             tracing::warn!(kind = warning.kind(), %warning, "a node's addresses need attention");
         }
-        let further = new.count();
-        if further > 0 {
+        let omitted = new.count();
+        if omitted > 0 {
             tracing::warn!(
-                further,
+                further = omitted,
                 "further node warnings were omitted from the log; see `neighsteer status`"
             );
         }

@@ -28,20 +28,23 @@ pub(crate) enum Obstacle {
     UnknownRouter(&'static str),
 }
 
-/// Each message follows "the agent cannot mirror: ", so "it" and "its" refer to the agent.
+/// Each message follows "the agent cannot mirror: ".
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disconnected => f.write_str("it has no connection to the southbound database"),
             Self::NoLock => f.write_str(
-                "another client holds its lock in the southbound database, \
+                "another client holds the agent's lock in the southbound database, \
                  or the database is read-only",
             ),
             Self::Unresponsive => {
-                f.write_str("the southbound database is not completing its transactions")
+                f.write_str("the southbound database is not completing the agent's transactions")
             }
             Self::Refused(error) => {
-                write!(f, "the southbound database refuses its writes: {error}")
+                write!(
+                    f,
+                    "the southbound database refuses the agent's writes: {error}"
+                )
             }
             Self::NoPacketIns => {
                 f.write_str("the bridge is not accepting OpenFlow connections for packet-ins")
@@ -96,7 +99,7 @@ impl WriteHealth {
     }
 
     /// Returns `true` if a heartbeat should be sent now, at most once per tick.
-    pub(crate) const fn take_heartbeat(&mut self) -> bool {
+    pub(crate) const fn start_heartbeat_if_due(&mut self) -> bool {
         let is_due = self.blocked.is_none()
             && self.tick - self.last_response_tick >= HEARTBEAT_TICKS
             && self.last_heartbeat_tick < self.tick;
@@ -165,7 +168,7 @@ mod tests {
     }
 
     fn answer_heartbeat(health: &mut WriteHealth) {
-        if health.take_heartbeat() {
+        if health.start_heartbeat_if_due() {
             health.on_heartbeat_response();
         }
     }

@@ -18,7 +18,7 @@ use tokio::{
 use crate::{
     agent::{
         clock::Clock,
-        errors::chain,
+        errors::format_error_chain,
         tasks::{or_pending, propagate_panic},
         write_rate::WriteRate,
     },
@@ -228,7 +228,7 @@ impl Writer {
             // Abandon these flows. If the bridge restarted, ovnkube-node has to write its flows
             // first.
             if !self.desired_flows.borrow_and_update().is_empty() {
-                tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers use the old MAC until their rows are updated");
+                tracing::warn!(bridge = %self.bridge, error = %format_error_chain(&error), "cannot write redirects; routers use the old MAC until their rows are updated");
                 self.report(Report::Failed).await;
             }
             failures += 1;

@@ -21,7 +21,7 @@ use crate::{
     agent::{
         config::{Config, Connection},
         db::oneshot,
-        errors::chain,
+        errors::format_error_chain,
         tasks::or_pending,
     },
     openflow::Switch,
@@ -138,7 +138,7 @@ impl ScanLimiter {
             self.send_tasks.spawn(async move {
                 // The next tick will retry, and `status` already reports unresponsive bridges.
                 if let Err(error) = switch.output_normal(&bridge, source, &requests).await {
-                    tracing::debug!(bridge, error = %chain(&error), "ARP requests for next hops were not sent");
+                    tracing::debug!(bridge, error = %format_error_chain(&error), "ARP requests for next hops were not sent");
                 }
             });
         }
@@ -174,7 +174,7 @@ async fn maintain_limits(
             Ok(outcome) => outcome.limited,
             Err(error) => {
                 if failures == 0 {
-                    tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
+                    tracing::warn!(error = %format_error_chain(error.as_ref()), "scan limits are not up to date; trying again");
                 }
                 failures += 1;
                 sleep(RETRY.wait(failures, fastrand::f64())).await;

@@ -16,7 +16,7 @@ pub use crate::released::connect::*;
 use crate::{
     agent::{
         config::{Connection, with_alternative_sockets},
-        errors::chain,
+        errors::format_error_chain,
     },
     ovsdb::{
         self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
@@ -116,7 +116,7 @@ impl MonitoredDatabase {
         Self::start(
             database,
             remotes,
-            request(database, no_chassis),
+            rows::monitored(database, no_chassis),
             tls,
             is_writer,
         )
@@ -317,7 +317,7 @@ impl Databases {
             let connect_to_ovn = async {
                 let chassis = resolve_chassis(connection, &ids);
                 if let Err(error) = &chassis {
-                    tracing::warn!(error = %chain(&**error), "waiting up to {max_wait:?} for a chassis");
+                    tracing::warn!(error = %format_error_chain(&**error), "waiting up to {max_wait:?} for a chassis");
                     // If the IDs are set meanwhile, the `select!` below cancels this and retries.
                     sleep(max_wait).await;
                 }
@@ -372,7 +372,7 @@ impl Databases {
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let database = Database::Northbound;
         let northbound_remotes = connection.northbound.clone();
-        let tables = Routing::add_northbound_tables(request(database, &chassis.name))
+        let tables = Routing::add_northbound_tables(rows::monitored(database, &chassis.name))
             .table(no_rows(statics));
         let mut northbound = MonitoredDatabase::start(
             database,
@@ -385,7 +385,8 @@ impl Databases {
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
         let table = rows::Table::DatapathBinding;
         let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
-        let tables = Routing::add_southbound_tables(request(Database::Southbound, &chassis.name));
+        let tables =
+            Routing::add_southbound_tables(rows::monitored(Database::Southbound, &chassis.name));
         let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
         let is_writer = is_agent;
         let mut southbound = MonitoredDatabase::start(
@@ -497,7 +498,13 @@ mod tests {
         let start = |database: Database| {
             let remotes = vec!["unix:/nowhere".parse().unwrap()];
             let is_writer = false;
-            MonitoredDatabase::start(database, remotes, request(database, "a"), None, is_writer)
+            MonitoredDatabase::start(
+                database,
+                remotes,
+                rows::monitored(database, "a"),
+                None,
+                is_writer,
+            )
         };
         Databases {
             ovs: start(Database::OpenVSwitch),

@@ -73,13 +73,13 @@ fn default_interface(routes: &str) -> Option<&str> {
 }
 
 /// Runs the agent on a DPU's host until `shutdown` completes. The eBPF programs stay attached
-/// afterwards. `why` serves the `/why` HTTP endpoint.
+/// afterwards. `why_handler` serves the `/why` HTTP endpoint.
 ///
 /// # Errors
 /// If the agent fails to start or a background task exits.
 pub(crate) async fn run(
     config: Config,
-    why: PassiveWhy,
+    why_handler: PassiveWhy,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     tokio::pin!(shutdown);
@@ -88,7 +88,7 @@ pub(crate) async fn run(
         control = Control::start(&config.state_directory, ovs_run_directory) => control?,
         () = &mut shutdown => return Ok(()),
     };
-    http::start(&config, why, &mut control);
+    http::start(&config, why_handler, &mut control);
     let host = &config.connection.host;
     let initial_interfaces = interfaces(host)?;
     systemd::ready();
@@ -100,7 +100,8 @@ pub(crate) async fn run(
             .context("cannot watch the network interfaces via netlink")?;
         let links = watch.table();
         attachments.set_interfaces(attach_targets(&initial_interfaces, &links));
-        attachments.attach_first().await;
+        let initial_attach = attachments.attach_first();
+        initial_attach.await;
         anyhow::Ok((watch, links))
     };
     // Handle commands and signals while the programs are being attached.

@@ -194,13 +194,13 @@ impl HostSide {
         Ok(())
     }
 
-    /// Queues unreadable interfaces to be retried on the next rebuild. If `include_plain` is set,
+    /// Queues unreadable interfaces to be retried on the next rebuild. If `include_non_switch_interfaces` is set,
     /// also queues interfaces without switch attributes, since a driver may add them late. Returns
     /// `true` if anything was queued.
-    pub fn queue_rereads(&mut self, include_plain: bool) -> bool {
+    pub fn queue_rereads(&mut self, include_non_switch_interfaces: bool) -> bool {
         let candidates = self.dpu.representors.readings().filter(|(_, reading)| {
             let is_plain = || **reading == Ok(None);
-            reading.is_err() || (include_plain && is_plain())
+            reading.is_err() || (include_non_switch_interfaces && is_plain())
         });
         self.to_reread = candidates.map(|(name, _)| Arc::clone(name)).collect();
         !self.to_reread.is_empty()

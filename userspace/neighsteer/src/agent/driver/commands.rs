@@ -58,9 +58,9 @@ impl Driver {
             }
             Command::Rates => serde_json::to_value(&self.monitor.rates)?,
             Command::Metrics => {
-                let mut samples = Samples::from_status(&self.status());
-                self.monitor.sample(&mut samples);
-                samples.text()?.into()
+                let mut metrics = Samples::from_status(&self.status());
+                self.monitor.sample(&mut metrics);
+                metrics.text()?.into()
             }
         })
     }
@@ -69,9 +69,9 @@ impl Driver {
     /// what the monitor cannot detect on each bridge.
     fn list_incidents(&self) -> IncidentsAnswer {
         let incidents = &self.monitor.incidents;
+        let open = incidents.open().cloned().collect();
+        let resolved = incidents.closed().cloned().collect();
         IncidentsAnswer {
-            open: incidents.open().cloned().collect(),
-            over: incidents.closed().cloned().collect(),
             left_out: incidents.dropped_findings(),
             not_seen: self
                 .monitor
@@ -79,6 +79,7 @@ impl Driver {
                 .into_iter()
                 .map(|(bridge, reason)| (bridge, reason.into()))
                 .collect(),
+            ..IncidentsAnswer::new(open, resolved)
         }
     }
 
@@ -132,11 +133,12 @@ impl Driver {
         });
         let lookup_statuses = self.lookup_status();
         let active_lookup_bridges = &self.lookup.report.borrow().active_bridges;
-        let is_lookup_expected = |bridge: &Arc<str>| lookup_statuses.contains_key(bridge);
-        // `pause` waits for this, so it must also cover the removal of the shared lookup's flows.
+        let should_have_lookup = |bridge: &Arc<str>| lookup_statuses.contains_key(bridge);
+        // `pause` waits for `settled`, so it stays false until the shared lookup's flows are gone
+        // from every bridge that should no longer have them.
         let settled = status.settled
             && self.suspended.is_empty()
-            && active_lookup_bridges.iter().all(is_lookup_expected);
+            && active_lookup_bridges.iter().all(should_have_lookup);
         AgentStatus {
             settled,
             resolver: Some(self.resolvers.status()),

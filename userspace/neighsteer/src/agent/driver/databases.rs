@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::Driver;
 use crate::{
-    agent::{dpu::representors, errors::chain, process::watchdog::Activity},
+    agent::{dpu::representors, errors::format_error_chain, process::watchdog::Activity},
     ovsdb::{Batch, Clause, Event, MonitorCondition, Uuid},
     rows::{Database, Table},
 };
@@ -34,7 +34,7 @@ impl Driver {
             }
             Event::Changes(batch) => self.on_rows_changed(database, &batch),
             Event::Disconnected { error } => {
-                let message = chain(&*error);
+                let message = format_error_chain(&*error);
                 if status.connected {
                     let monitored = match database {
                         Database::OpenVSwitch => &self.databases.ovs,

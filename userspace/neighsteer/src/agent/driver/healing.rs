@@ -17,7 +17,7 @@ use neighsteer_ovn::{
 use super::Driver;
 use crate::{
     agent::{
-        healing::{Sources, State, Status, node_event},
+        healing::{HealerInputs, State, Status, node_event},
         monitor::AgentView,
     },
     frames::NeighbourMessage,
@@ -33,7 +33,7 @@ use crate::{
 /// the whole driver, including `healers`.
 macro_rules! healer_inputs {
     ($driver:ident, $bridge:expr) => {
-        Sources {
+        HealerInputs {
             agent: AgentView {
                 topology: $driver.model.topology(),
                 mirrors: $driver.mirrors.as_ref(),
@@ -183,7 +183,8 @@ impl Driver {
             && let Ok(reply) = NeighbourMessage::answer(group, ip, mac).to_frame()
         {
             let announcement = Announcement::parse(&reply);
-            self.update_redirects(Some((bridge, announcement.as_slice())));
+            let announcements: &[Announcement] = announcement.as_slice();
+            self.update_redirects_with(Some((bridge, announcements)));
         }
     }
 
@@ -204,7 +205,7 @@ impl Driver {
         self.monitor.addresses_being_healed.clear();
         for group in &self.model.topology().groups {
             let inputs = healer_inputs!(self, &group.bridge);
-            for ip in self.healers.expected_silence(group, inputs) {
+            for ip in self.healers.addresses_expected_to_be_silent(group, inputs) {
                 self.monitor
                     .addresses_being_healed
                     .insert((Arc::clone(&group.bridge), ip));

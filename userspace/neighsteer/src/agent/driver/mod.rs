@@ -95,12 +95,13 @@ struct Driver {
     desired: watch::Sender<Arc<Desired>>,
     steering_statuses: watch::Receiver<Statuses>,
     /// What the steering thread has found in ovnkube-node's flows on each bridge.
-    managers: watch::Receiver<Managers>,
+    manager_behaviours: watch::Receiver<Managers>,
     /// Tracks how often another program removes our flows.
     flow_losses: Losses,
     database_statuses: BTreeMap<&'static str, DatabaseStatus>,
     /// The groups as they were last logged.
     logged_groups: GroupSummaries,
+    /// Receives commands from the control socket and the HTTP ports.
     control: Control,
     state: StateFile,
     /// The bridges to steer, mirror and write static bindings for, as of the last `reconcile`.
@@ -142,10 +143,10 @@ impl Driver {
                         self.on_resolver_event(report);
                     }
                     self.on_database_event(database, event);
-                    self.update_redirects(None);
+                    self.update_redirects();
                 }
                 event = self.resolvers.next() => self.on_resolver_event(event),
-                () = self.redirector.wait_until_due() => self.update_redirects(None),
+                () = self.redirector.wait_until_due() => self.update_redirects(),
                 // Only wakes the loop; `run_pending_work` runs the healers.
                 () = self.healers.ready() => {}
                 event = or_pending(self.mirrors.as_mut().map(Mirrors::next_write_event)) => {
@@ -155,9 +156,12 @@ impl Driver {
                 }
                 event = self.health_checks.next(), if self.mirrors.is_some() => self.on_health_event(event),
                 () = self.lookup.changed() => self.apply_lookup_report(),
-                needs_replan = or_pending(self.nodes.as_mut().map(NodeBindings::next)) => if needs_replan? {
-                    self.on_nodes_changed();
-                },
+                result = or_pending(self.nodes.as_mut().map(NodeBindings::next)) => {
+                    let needs_replan = result?;
+                    if needs_replan {
+                        self.on_nodes_changed();
+                    }
+                }
                 changed = or_pending(self.link_watch.as_mut().map(LinkWatch::changed)) => {
                     changed?;
                     self.on_links_changed();
@@ -175,7 +179,10 @@ impl Driver {
                 () = self.monitor.ready() => self.update_monitor(),
                 tick = self.scans.wait_for_tick() => {
                     tick?;
-                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|mirrors| mirrors.source_has_binding(ip)));
+                    let mirrors = self.mirrors.as_ref();
+                    let is_resolved =
+                        |ip| mirrors.is_some_and(|mirrors| mirrors.source_has_binding(ip));
+                    self.scans.tick(is_resolved);
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.handle_command(command)),

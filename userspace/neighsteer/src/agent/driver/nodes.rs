@@ -10,11 +10,11 @@ use crate::{
             node_ips::NodeBindings,
             static_rows::{
                 InheritedRows,
-                survey::{Survey, gates, read_ports_with_marked_rows},
+                survey::{Survey, read_ovnkube_steering_gates, read_ports_with_marked_rows},
             },
         },
         config::Config,
-        errors::chain,
+        errors::format_error_chain,
         model::Model,
         state::StateFile,
     },
@@ -79,11 +79,9 @@ pub(super) fn members(
     let node_ips = nodes
         .map(|nodes| nodes.node_ips(&group.bridge))
         .unwrap_or_default();
-    // Other nodes' addresses whose MAC is unconfirmed are never copied to all followers.
-    let unconfirmed_ips = node_ips.asked;
     let unmirrored_ips = &node_ips.not_mirrored | &config.node_addresses;
     GroupMembers {
-        nodes: Arc::new(unconfirmed_ips),
+        nodes: Arc::new(node_ips.into_unconfirmed_static_ips()),
         ..GroupMembers::for_group(group, Arc::new(unmirrored_ips))
     }
 }
@@ -97,7 +95,8 @@ pub(super) async fn find_inherited_rows(
 ) -> InheritedRows {
     let connection = &config.connection;
     let recorded_ports = state.static_ports();
-    // Only an earlier release recorded ports. Its rows lack our UUID marker and need a full survey.
+    // Only an earlier release recorded ports. Its rows lack our UUID marker, so the database
+    // must be scanned to work out which rows are ours.
     let inherited = if recorded_ports.is_empty() {
         read_ports_with_marked_rows(connection, model)
             .await
@@ -106,7 +105,7 @@ pub(super) async fn find_inherited_rows(
                 ..InheritedRows::default()
             })
     } else {
-        let feature_gates = gates(connection, model).await;
+        let feature_gates = read_ovnkube_steering_gates(connection, model).await;
         let masquerade = &config.nodes.settings.masquerade;
         Survey::read(
             connection,
@@ -119,7 +118,7 @@ pub(super) async fn find_inherited_rows(
         .map(InheritedRows::from)
     };
     inherited.unwrap_or_else(|error| {
-        tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows any that need attention");
+        tracing::warn!(error = %format_error_chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows any that need attention");
         InheritedRows::default()
     })
 }

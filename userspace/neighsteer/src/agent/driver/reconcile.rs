@@ -99,7 +99,9 @@ impl Driver {
 
         let groups = &self.model.topology().groups;
         for bridge in groups.iter().map(|group| &group.bridge) {
-            if operating_state.mirrors(bridge) != self.operating_state.mirrors(bridge) {
+            let is_mirrored = operating_state.mirrors(bridge);
+            let was_mirrored = self.operating_state.mirrors(bridge);
+            if is_mirrored != was_mirrored {
                 self.monitor.node_checks.on_steering_changed(bridge);
             }
         }
@@ -172,9 +174,11 @@ pub(super) fn compute_operating_state(
 ) -> OperatingState {
     // Work out who steers each bridge: this agent or another program.
     let steerers = model.bridges_to_steer().into_iter().map(|bridge| {
-        let steerer = statuses
-            .get(bridge)
-            .map(|status| Steerer::from_checks(status.checks, status.standing_down));
+        let steerer = statuses.get(bridge).map(|status| {
+            let completed_checks = status.checks;
+            let found_other_program = status.standing_down;
+            Steerer::from_checks(completed_checks, found_other_program)
+        });
         (Arc::clone(bridge), steerer.unwrap_or(Steerer::Unknown))
     });
     OperatingState {
@@ -191,11 +195,11 @@ pub(super) fn desired_state(
     operating_state: &OperatingState,
     suspended: &SuspendedBridges,
 ) -> Desired {
-    let (gates, install) = operating_state.flows();
-    let mut desired = model.desired(gates, install);
+    let (feature_gates, install_mode) = operating_state.flows();
+    let mut desired = model.desired(feature_gates, install_mode);
     if !suspended.is_empty() {
         // The default feature gates leave steering off.
-        let unsteered = model.desired(Gates::default(), install).into_iter();
+        let unsteered = model.desired(Gates::default(), install_mode).into_iter();
         desired.extend(unsteered.filter(|(bridge, _)| suspended.contains_key(bridge)));
     }
     desired

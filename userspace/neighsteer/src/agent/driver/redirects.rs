@@ -22,7 +22,7 @@ impl Driver {
         self.redirector
             .set_groups(&self.model.topology().groups, should_redirect);
         drop(steering);
-        self.update_redirects(None);
+        self.update_redirects();
     }
 
     /// Updates the conditions of the northbound OVSDB monitor, so that it covers the gateway
@@ -39,10 +39,15 @@ impl Driver {
         }
     }
 
+    /// Updates the redirects when no new announcements have arrived.
+    pub(super) fn update_redirects(&mut self) {
+        self.update_redirects_with(None);
+    }
+
     /// Starts or stops redirects to match the routers' bindings and records the changes for
     /// `neighsteer events`. `received` holds any newly received MAC announcements and the bridge
     /// they arrived on.
-    pub(super) fn update_redirects(&mut self, received: Option<(&str, &[Announcement])>) {
+    pub(super) fn update_redirects_with(&mut self, received: Option<(&str, &[Announcement])>) {
         self.update_routing_conditions();
         for group in &self.model.topology().groups {
             let mirror = self

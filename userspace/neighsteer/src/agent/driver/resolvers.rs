@@ -11,7 +11,7 @@ use neighsteer_ovn::resolver::{Report, RowEvent};
 use super::Driver;
 use crate::{
     agent::bindings::{mirrors::Mirrors, resolvers::ResolverEvent},
-    mirror::{BindingRow, TABLE},
+    mirror::{BindingRow, TABLE as MAC_BINDING_TABLE},
     ovsdb::Change,
 };
 
@@ -31,7 +31,7 @@ impl Driver {
                     mirror.is_none_or(|mirror| !mirror.rejects(announcement))
                 });
                 if !announcements.is_empty() {
-                    self.update_redirects(Some((&bridge, &announcements)));
+                    self.update_redirects_with(Some((&bridge, &announcements)));
                 }
                 if let Some(nodes) = &mut self.nodes {
                     for (ip, mac) in report.unsolicited() {
@@ -85,7 +85,7 @@ impl Driver {
     pub(super) fn report_deleted_rows(&self, changes: &[Change]) {
         let addresses: BTreeSet<_> = changes
             .iter()
-            .filter(|change| change.new.is_none() && &*change.table == TABLE)
+            .filter(|change| change.new.is_none() && &*change.table == MAC_BINDING_TABLE)
             .filter_map(|change| BindingRow::parse(change.uuid, change.old.as_ref()?).ok())
             .map(|row| row.ip)
             .collect();
@@ -103,14 +103,17 @@ impl Driver {
             self.resolvers
                 .send_row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
-        // `managers` describes ovnkube-node's flows on each bridge.
-        self.resolvers.set_managers(&self.managers.borrow());
+        self.resolvers
+            .update_request_filtering(&self.manager_behaviours.borrow());
         let steering = self.steering_statuses.borrow();
         let can_write = self.mirrors.as_ref().is_some_and(Mirrors::can_write);
+        let can_mirror = |bridge: &str| can_write && !self.suspended.contains_key(bridge);
+        let flows_added =
+            |bridge: &str| steering.get(bridge).map_or(0, |status| status.flows_added);
         self.resolvers.update_leases(
-            |bridge| can_write && !self.suspended.contains_key(bridge),
-            |group| self.attachments.mac_change_ring(group),
-            |bridge| steering.get(bridge).map_or(0, |status| status.flows_added),
+            can_mirror,
+            |group| self.attachments.mac_change_ring_buffer(group),
+            flows_added,
         );
     }
 }

@@ -52,12 +52,12 @@ impl Driver {
             group.exceptions = pinned_macs.map(|(ip, mac)| (ip, Some(mac))).collect();
             let excluded_addresses = self.config.node_addresses.iter().map(|ip| (*ip, None));
             group.exceptions.extend(excluded_addresses);
-            group.muted = mirror
-                .map(Mirror::full_followers)
+            group.followers_without_packet_ins = mirror
+                .map(Mirror::followers_at_row_limit)
                 .cloned()
                 .unwrap_or_default();
             if self.suspended.contains_key(bridge) {
-                group.end_mirroring();
+                group.continue_without_mirror();
             }
         });
     }
@@ -65,7 +65,7 @@ impl Driver {
     pub(super) fn apply_lookup_report(&mut self) {
         let report = self.lookup.report.borrow();
         if let Some(mirrors) = &mut self.mirrors {
-            mirrors.set_shared_lookup(&report.active_bridges, &report.used_pairs);
+            mirrors.set_shared_lookup(&report.active_bridges, &report.needed_rows);
         }
     }
 

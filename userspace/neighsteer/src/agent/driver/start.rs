@@ -41,8 +41,8 @@ use crate::{
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
         steering::{
-            Managers, Statuses, Steering, lasting::Losses, reconcile::ensure_unmanaged,
-            stop::release_bridges,
+            Managers, Statuses, Steering, lasting::Losses,
+            reconcile::reject_complete_flows_on_managed_bridges, stop::release_bridges,
         },
     },
     datapath::netlink::LinkWatch,
@@ -94,7 +94,7 @@ async fn load_node(
 
     let inherited = nodes::find_inherited_rows(config, &model, state).await;
     // `--flows complete` cannot be used on a bridge that OVN-Kubernetes manages.
-    ensure_unmanaged(&model, config, switch).await?;
+    reject_complete_flows_on_managed_bridges(&model, config, switch).await?;
     warn_if_cannot_drop(&model, config);
     let mut attachments = Attachments::from_config(config);
     attachments.set_topology(model.topology());
@@ -122,7 +122,7 @@ fn initial_statuses(databases: &Databases) -> BTreeMap<&'static str, DatabaseSta
         .into()
 }
 
-/// Runs the agent until `shutdown` completes, serving `/why` requests with `why`.
+/// Runs the agent until `shutdown` completes.
 ///
 /// Database rows and eBPF pins are left in place on exit. Port flags and flows on the external
 /// bridges are removed unless `has_successor` returns `true` at that point.
@@ -131,14 +131,14 @@ fn initial_statuses(databases: &Databases) -> BTreeMap<&'static str, DatabaseSta
 /// If the agent fails to start or a background task exits.
 pub(crate) async fn run_with(
     config: Config,
-    why: PassiveWhy,
+    why_handler: PassiveWhy,
     shutdown: impl Future<Output = ()>,
     has_successor: impl Fn() -> bool,
 ) -> anyhow::Result<()> {
     let host_config = &config.connection.host;
     host_config.mode.check(config.gates)?;
     if host_config.mode == NodeMode::DpuHost {
-        return host_agent::run(config, why, shutdown).await;
+        return host_agent::run(config, why_handler, shutdown).await;
     }
     config.nodes.check()?;
 
@@ -159,11 +159,11 @@ pub(crate) async fn run_with(
         || config.gates.steering()
         || !state.static_ports().is_empty();
     let mut dpu_host = HostSide::from_config(host_config);
-    http::start(&config, why, &mut control);
+    http::start(&config, why_handler, &mut control);
     systemd::ready();
 
     let switch = config.switch();
-    let start = load_node(
+    let loading = load_node(
         &config,
         &state,
         &switch,
@@ -175,8 +175,8 @@ pub(crate) async fn run_with(
     let abort_startup = async {
         shutdown.as_mut().await;
         is_stopping = true;
-        // Removing the previous agent's flags and fallback flows requires the bridge topology, so
-        // allow startup some time to finish.
+        // The previous agent may have left no-flood flags, and fallback flows that keep followers
+        // reachable despite them. Removing both requires the topology, so give startup some time.
         let mut bridges = state.state().bridges.into_values();
         if !has_successor() && bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
             tracing::info!("finishing startup in order to remove the previous agent's flags");
@@ -196,7 +196,7 @@ pub(crate) async fn run_with(
         link_watch,
         inherited,
     } = tokio::select! {
-        started = start => started?,
+        loaded = loading => loaded?,
         () = abort_startup => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
     };
@@ -220,9 +220,9 @@ pub(crate) async fn run_with(
     };
     // Use a dedicated thread so that queries and database updates cannot delay flow repair.
     let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
-    // Carries what the steering thread finds in ovnkube-node's flows.
-    let (managers_sender, managers) = watch::channel(Managers::new());
-    let steering_failed = thread.supervise(task.run_and_report(managers_sender));
+    // The task reports how ovnkube-node handles ARP and NDP on each bridge.
+    let (behaviours_sender, manager_behaviours) = watch::channel(Managers::new());
+    let steering_failed = thread.supervise(task.run_and_report(behaviours_sender));
 
     // Set up the mirrors, the monitor and the static bindings.
     let mirrors = if config.gates.steering() {
@@ -270,7 +270,7 @@ pub(crate) async fn run_with(
         attachments,
         desired,
         steering_statuses,
-        managers,
+        manager_behaviours,
         flow_losses: Losses::default(),
         database_statuses,
         logged_groups: GroupSummaries::new(),
@@ -300,7 +300,7 @@ pub(crate) async fn run_with(
         let switch = driver.config.switch();
         tokio::join!(
             release_bridges(&desired, &switch, &driver.state),
-            driver.lookup.end_mirroring()
+            driver.lookup.continue_without_mirror()
         );
     }
     Ok(())

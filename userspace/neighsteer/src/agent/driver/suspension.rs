@@ -29,9 +29,9 @@ pub(super) type SuspendedBridges = BTreeMap<Arc<str>, Obstacle>;
 pub(super) struct HealthChecks {
     ticks: Interval,
     heartbeat: JoinSet<Heartbeat>,
-    /// Per-bridge ports that were already excluded from the group when all databases were last
+    /// Per-bridge ports that were already outside the group when all databases were last
     /// connected. These must not be mistaken for new routers.
-    excluded_ports: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
+    known_ungrouped_ports: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
 }
 
 pub(super) enum HealthEvent {
@@ -46,7 +46,7 @@ impl HealthChecks {
         Self {
             ticks,
             heartbeat: JoinSet::new(),
-            excluded_ports: BTreeMap::new(),
+            known_ungrouped_ports: BTreeMap::new(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Driver {
         match event {
             HealthEvent::Tick => {
                 mirrors.health.tick();
-                self.record_excluded_ports();
+                self.record_known_ungrouped_ports();
             }
             HealthEvent::Heartbeat(Heartbeat::Accepted) => mirrors.health.on_heartbeat_response(),
             HealthEvent::Heartbeat(Heartbeat::Refused(error)) => {
@@ -85,17 +85,18 @@ impl Driver {
         }
     }
 
-    fn record_excluded_ports(&mut self) {
+    fn record_known_ungrouped_ports(&mut self) {
         if self.disconnected_database().is_some() {
             return;
         }
-        // `managers` describes ovnkube-node's flows, which name the routers' ports.
-        let managers = self.managers.borrow();
-        let excluded_ports = self.model.topology().groups.iter().filter_map(|group| {
-            let ports = managers.get(&group.bridge)?.routers_outside(group);
+        // ovnkube-node's fan-out flows output to each router's port, so they reveal routers even
+        // while a database is disconnected.
+        let behaviours = self.manager_behaviours.borrow();
+        let known_ungrouped_ports = self.model.topology().groups.iter().filter_map(|group| {
+            let ports = behaviours.get(&group.bridge)?.fan_out_ports_outside(group);
             Some((Arc::clone(&group.bridge), ports))
         });
-        self.health_checks.excluded_ports = excluded_ports.collect();
+        self.health_checks.known_ungrouped_ports = known_ungrouped_ports.collect();
     }
 
     /// Sends a heartbeat if one is due, and reconciles if a bridge was suspended or resumed.
@@ -105,7 +106,7 @@ impl Driver {
         };
         mirrors.update_health();
         let heartbeat = &mut self.health_checks.heartbeat;
-        if heartbeat.is_empty() && mirrors.health.take_heartbeat() {
+        if heartbeat.is_empty() && mirrors.health.start_heartbeat_if_due() {
             heartbeat.spawn(mirrors.heartbeat());
         }
         let has_changed = self.recompute_suspended_bridges(&self.operating_state.clone());
@@ -160,12 +161,12 @@ impl Driver {
         }
         let database = self.disconnected_database()?;
         let ungrouped_ports = self
-            .managers
+            .manager_behaviours
             .borrow()
             .get(&group.bridge)?
-            .routers_outside(group);
-        let excluded_ports = self.health_checks.excluded_ports.get(&group.bridge);
-        if ungrouped_ports.is_subset(excluded_ports.unwrap_or(&BTreeSet::new())) {
+            .fan_out_ports_outside(group);
+        let known_ungrouped_ports = self.health_checks.known_ungrouped_ports.get(&group.bridge);
+        if ungrouped_ports.is_subset(known_ungrouped_ports.unwrap_or(&BTreeSet::new())) {
             return None;
         }
         Some(Obstacle::UnknownRouter(database))

@@ -4,7 +4,7 @@ use neighsteer_ovn::lenient::or_default;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    agent::word::{self, Word},
+    agent::static_str::{self, StaticStr},
     datapath::Mode,
 };
 
@@ -16,15 +16,15 @@ pub struct DatapathStatus {
     pub interface: String,
     /// The direction under which frames that arrive on the interface are counted: `ingress`, or
     /// `egress` for the host's representor on a DPU.
-    #[serde(deserialize_with = "word::one")]
-    pub direction: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub direction: StaticStr,
     /// How the program is attached; `None` if it is not.
     #[serde(deserialize_with = "or_default")]
     pub mode: Option<Mode>,
     /// What this interface's program does with invalid frames: `off`, `count`, or, only on an
     /// uplink, `drop`.
-    #[serde(deserialize_with = "word::one")]
-    pub validate: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub validate: StaticStr,
     /// The error from the last attach attempt, or a message that the interface does not exist.
     /// `None` on success.
     pub error: Option<String>,

@@ -17,7 +17,7 @@ use tokio::io::{Interest, unix::AsyncFd};
 use crate::{
     agent::{
         ebpf::attach::{Attachments, PathMaps},
-        errors::chain,
+        errors::format_error_chain,
     },
     datapath::paths::{PathReport, Paths},
     ids::Mac,
@@ -58,26 +58,23 @@ impl Evidence {
         }
         let maps = maps?;
         if self.open_maps.is_none() {
-            let paths = maps.open().map_err(|error| chain(&error))?;
+            let paths = maps.open().map_err(|error| format_error_chain(&error))?;
             #[expect(
                 deprecated,
                 reason = "the replacement is unsafe; `Paths` never changes its descriptor"
             )]
             let paths = AsyncFd::with_interest(paths, Interest::READABLE);
-            self.open_maps = Some((maps, paths.map_err(|error| chain(&error))?));
+            self.open_maps = Some((maps, paths.map_err(|error| format_error_chain(&error))?));
         }
 
         let blind_spot = attachments.path_blind_spot(group);
         if let Some((_, paths)) = &mut self.open_maps {
             let result = match blind_spot {
                 // Return traffic would be missed, so track neither subnets nor neighbours.
-                Some(_) => {
-                    let track_neighbours = false;
-                    paths.get_mut().track(&[], track_neighbours)
-                }
+                Some(_) => paths.get_mut().track(&[], /* track_neighbours */ false),
                 None => paths.get_mut().track(&subnets(group), track_neighbours),
             };
-            result.map_err(|error| chain(&error))?;
+            result.map_err(|error| format_error_chain(&error))?;
         }
         match blind_spot {
             Some(reason) => Err(reason.to_owned()),
@@ -109,11 +106,11 @@ impl Evidence {
     }
 
     /// Configures the program to report replies for these addresses. Returns `false` on failure.
-    pub(super) fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> bool {
+    pub(super) fn try_watch_replies(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> bool {
         if let Some((_, paths)) = &mut self.open_maps
             && let Err(error) = paths.get_mut().set_probed(probed)
         {
-            tracing::debug!(error = %chain(&error), "delaying probes because their replies would be missed");
+            tracing::debug!(error = %format_error_chain(&error), "delaying probes because their replies would be missed");
             return false;
         }
         true

@@ -75,7 +75,7 @@ impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.state)?;
         if let Some(reason) = &self.reason {
-            write!(f, "; the uplink gives no evidence of stale MACs: {reason}")?;
+            write!(f, "; stale MACs cannot be detected on the uplink: {reason}")?;
         }
         if let Some(last) = &self.last_repair {
             let repairs = self.neighbor_repairs + self.egress_ip_repairs;

@@ -15,7 +15,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
 use self::{evidence::Evidence, sender::PacketOuts};
 pub(crate) use self::{
     healing_status::{State, Status},
-    node_view::Sources,
+    node_view::HealerInputs,
     repair_log::{RepairLog, node_event},
 };
 use super::{
@@ -201,7 +201,7 @@ impl Healers {
     }
 
     /// Runs a group's healer if it has work, and sends its frames.
-    pub(crate) fn run(&mut self, group: &BridgeGroup, sources: Sources<'_>) -> Option<Output> {
+    pub(crate) fn run(&mut self, group: &BridgeGroup, inputs: HealerInputs<'_>) -> Option<Output> {
         // Read the clock before the reports, so that a probe with an unread reply cannot time out.
         let now = self.clock.now().at;
         let bridge = self.bridges.get_mut(&group.bridge)?;
@@ -217,13 +217,15 @@ impl Healers {
         }
         let packet_ins = mem::take(&mut bridge.packet_ins).into_iter();
         reports.extend(packet_ins.map(|(ip, mac)| PathReport::Reply(ip, mac)));
-        let node = sources.view(group, &bridge.evidence);
+        let node_view = inputs.view(group, &bridge.evidence);
         let healer = &mut bridge.healer;
         for report in reports {
             match report {
-                PathReport::Unanswered(ip, mac) => healer.on_unanswered_path((ip, mac), &node, now),
-                PathReport::UnansweredSource(ip, path) => {
-                    healer.on_unanswered_source(ip, path, &node, now)
+                PathReport::Unanswered(ip, mac) => {
+                    healer.on_unanswered_path((ip, mac), &node_view, now)
+                }
+                PathReport::UnansweredSource(local_ip, neighbour) => {
+                    healer.on_unanswered_source(local_ip, neighbour, &node_view, now)
                 }
                 // A switch with ARP suppression answers for our EgressIP with our MAC.
                 PathReport::Reply(_, mac) | PathReport::Announcement(_, mac)
@@ -236,12 +238,13 @@ impl Healers {
         }
 
         // Send the healer's frames, unless the replies to them would be missed.
-        let output = healer.poll(&node, now);
+        let output = healer.poll(&node_view, now);
         bridge.awaited_replies = healer.awaited_replies();
-        let sees_replies = bridge.evidence.set_probed(&bridge.awaited_replies);
+        let is_watching_replies = bridge.evidence.try_watch_replies(&bridge.awaited_replies);
         if !output.frames.is_empty() {
             let frames = output.frames.iter().filter_map(|frame| frame.build(group));
-            let was_queued = sees_replies && bridge.frame_queue.try_send(frames.collect()).is_ok();
+            let was_queued =
+                is_watching_replies && bridge.frame_queue.try_send(frames.collect()).is_ok();
             if was_queued {
                 bridge.status.count_frames(&output.frames);
             } else {
@@ -260,27 +263,29 @@ impl Healers {
 
     /// Returns the addresses on this bridge that should not raise an incident for being silent:
     /// EgressIPs and neighbours currently being healed.
-    pub(crate) fn expected_silence(
+    pub(crate) fn addresses_expected_to_be_silent(
         &mut self,
         group: &BridgeGroup,
-        sources: Sources<'_>,
+        inputs: HealerInputs<'_>,
     ) -> Vec<IpAddr> {
         let Some(bridge) = self.bridges.get_mut(&group.bridge) else {
             return Vec::new();
         };
-        let node = sources.view(group, &bridge.evidence);
+        let node_view = inputs.view(group, &bridge.evidence);
         bridge
             .healer
-            .refresh_expected_silence(&node, self.clock.now().at)
+            .refresh_expected_silence(&node_view, self.clock.now().at)
             .into_iter()
             .collect()
     }
 
-    pub(crate) fn status(&self, group: &BridgeGroup, sources: Sources<'_>) -> Option<Status> {
+    pub(crate) fn status(&self, group: &BridgeGroup, inputs: HealerInputs<'_>) -> Option<Status> {
         let bridge = self.bridges.get(&group.bridge)?;
-        let node = sources.view(group, &bridge.evidence);
+        let node_view = inputs.view(group, &bridge.evidence);
         Some(Status {
-            silent_egress_ips: bridge.healer.silent_egress_ips(&node, self.clock.now().at),
+            silent_egress_ips: bridge
+                .healer
+                .silent_egress_ips(&node_view, self.clock.now().at),
             ..bridge.status.clone()
         })
     }

@@ -21,7 +21,7 @@ use crate::{
 
 /// The parts of the agent that a bridge's healer reads.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sources<'a> {
+pub(crate) struct HealerInputs<'a> {
     pub(crate) agent: AgentView<'a>,
     pub(crate) monitor: &'a NeighbourMonitor,
     pub(crate) routing: &'a Routing,
@@ -36,7 +36,7 @@ pub(crate) struct Sources<'a> {
 }
 
 pub(super) struct View<'a> {
-    sources: Sources<'a>,
+    inputs: HealerInputs<'a>,
     group: &'a BridgeGroup,
     evidence: &'a Evidence,
     mirror: Option<&'a Mirror>,
@@ -46,10 +46,10 @@ pub(super) struct View<'a> {
     egress_ips: OnceCell<BTreeSet<IpAddr>>,
 }
 
-impl<'a> Sources<'a> {
+impl<'a> HealerInputs<'a> {
     pub(super) fn view(self, group: &'a BridgeGroup, evidence: &'a Evidence) -> View<'a> {
         View {
-            sources: self,
+            inputs: self,
             group,
             evidence,
             mirror: self
@@ -73,12 +73,12 @@ impl Node for View<'_> {
     }
 
     fn is_mirrored(&self) -> bool {
-        self.sources.is_mirrored
+        self.inputs.is_mirrored
     }
 
     fn fans_out_replies(&self) -> bool {
         // A bridge that nobody steers copies each reply to every router.
-        !self.sources.is_mirrored && !self.sources.is_steered_by_other
+        !self.inputs.is_mirrored && !self.inputs.is_steered_by_other
     }
 
     fn traffic(&self, path: Path) -> Traffic {
@@ -86,7 +86,7 @@ impl Node for View<'_> {
     }
 
     fn next_hops(&self) -> BTreeSet<IpAddr> {
-        self.sources.routing.next_hops_on(self.group)
+        self.inputs.routing.next_hops_on(self.group)
     }
 
     fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac> {
@@ -94,8 +94,9 @@ impl Node for View<'_> {
         if let Some(mac) = self.mirror.and_then(|mirror| mirror.shared_mac(ip)) {
             macs.insert(mac);
         }
-        if let Some(nodes) = self.sources.agent.nodes {
-            macs.extend(nodes.probes.failovers.mac(&self.group.bridge, ip));
+        if let Some(nodes) = self.inputs.agent.nodes {
+            let static_binding_mac = nodes.probes.failovers.mac(&self.group.bridge, ip);
+            macs.extend(static_binding_mac);
         }
         let has_all_rows = || {
             self.bindings
@@ -104,7 +105,7 @@ impl Node for View<'_> {
         if !self.has_all_rows.get_or_init(has_all_rows) {
             // Rows we have not loaded could hold any MAC that has been claimed for this address.
             macs.extend(
-                self.sources
+                self.inputs
                     .monitor
                     .claims(self.group, ip)
                     .map(|(mac, _)| mac),
@@ -123,21 +124,21 @@ impl Node for View<'_> {
         let egress_ips = self.egress_ips.get_or_init(|| {
             // Default network EgressIPs appear as SNAT rules, whereas UDN EgressIPs are assigned to
             // the host.
-            let mut addresses = self.sources.routing.snat_addresses(self.group);
-            addresses.extend(self.sources.monitor.host_addresses(&self.group.bridge));
+            let mut addresses = self.inputs.routing.snat_addresses(self.group);
+            addresses.extend(self.inputs.monitor.host_addresses(&self.group.bridge));
             addresses
         });
-        self.sources.has_northbound
+        self.inputs.has_northbound
             && egress_ips.contains(&ip)
             && !self.group.node_addresses.contains(&ip)
     }
 
     fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim> {
-        self.sources.monitor.other_claim(self.group, ip, mac)
+        self.inputs.monitor.other_claim(self.group, ip, mac)
     }
 
     fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
-        let nodes = self.sources.agent.nodes;
+        let nodes = self.inputs.agent.nodes;
         self.mirror
             .is_some_and(|mirror| mirror.awaits_probe(ip, mac))
             || nodes.is_some_and(|nodes| nodes.probes.awaits(&self.group.bridge, ip, mac))

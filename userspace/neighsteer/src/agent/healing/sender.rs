@@ -6,7 +6,7 @@ use neighsteer_ovn::healing::{SendResult, Via};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
-    agent::errors::chain,
+    agent::errors::format_error_chain,
     openflow::{FrameWatch, Port, Switch, SwitchError},
 };
 
@@ -42,7 +42,7 @@ pub(super) async fn run(
             // Only log the first failure in a row.
             Err(_) if last_send_failed => {}
             Err(error) => {
-                tracing::warn!(%bridge, error = %chain(&error), "cannot send probes; retrying")
+                tracing::warn!(%bridge, error = %format_error_chain(&error), "cannot send probes; retrying")
             }
         }
         last_send_failed = connection.is_none();

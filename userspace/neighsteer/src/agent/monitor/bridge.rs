@@ -85,6 +85,7 @@ pub(super) struct Bridge {
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the
     /// uplink.
     pub(super) requests: Option<RequestTable>,
+    /// The outgoing TCP SYNs and pings, by destination.
     pub(super) destinations: Destinations,
     /// Unanswered TCP SYNs and echo requests from `destinations` that cannot be attributed to a
     /// firewall.
@@ -103,7 +104,7 @@ pub(super) struct Bridge {
     /// The kernel's resolved neighbours on the bridge's own interface.
     pub(super) kernel_neighbours: BTreeMap<IpAddr, Mac>,
     /// The history of the bridge's forwarding table (FDB).
-    pub(super) forwarding: FdbHistory,
+    pub(super) fdb_history: FdbHistory,
     pub(super) binding_growth: BindingGrowth,
 }
 
@@ -127,7 +128,7 @@ impl Bridge {
             uplink_counts: UplinkCounts::default(),
             interface_counts: BTreeMap::new(),
             kernel_neighbours: BTreeMap::new(),
-            forwarding: FdbHistory::default(),
+            fdb_history: FdbHistory::default(),
             binding_growth: BindingGrowth::default(),
         }
     }
@@ -188,14 +189,18 @@ impl Bridge {
         }
         self.own_addresses.interfaces = reading.host_interfaces;
         // Remove the host's own traffic from the senders, and note its frame count per interface.
-        let host_frames = self.host_traffic.remove(
+        let host_frame_counts = self.host_traffic.remove(
             group,
             &self.own_addresses.interfaces,
             &mut senders_by_interface,
         );
 
-        let traffic =
-            self.merge_traffic(group, senders_by_interface, &interface_counts, &host_frames);
+        let traffic = self.merge_traffic(
+            group,
+            senders_by_interface,
+            &interface_counts,
+            &host_frame_counts,
+        );
 
         // Without the uplink's senders, every request would look unanswered.
         let has_all_uplink_counts = group
@@ -210,7 +215,7 @@ impl Bridge {
         self.neighbours.update_requests(request_counts.as_deref());
         self.neighbours
             .update(traffic.senders, traffic.new_frames, read_at);
-        // A dispute is an address that several MACs claim.
+        // Stop reporting address conflicts that have been repaired.
         self.neighbours
             .close_repaired_disputes(bindings, &self.kernel_neighbours, read_at);
         self.own_addresses
@@ -337,7 +342,7 @@ impl Bridge {
     /// Appends the latest incoming ARP and NDP frame rate to `rates`, keeping at most `MAX_RATES`
     /// samples.
     pub(super) fn record_rate(&self, rates: &mut Rates, now: Now) {
-        rates.push_back((now.wall_ms, self.neighbours.rate().frames));
+        rates.push_back((now.wall_ms, self.neighbours.frame_rate().frames));
         if rates.len() > MAX_RATES {
             rates.pop_front();
         }

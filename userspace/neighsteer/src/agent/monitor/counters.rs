@@ -52,11 +52,11 @@ pub(super) struct BridgeReading {
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
     pub(super) host_interfaces: HostInterfaces,
-    /// Outgoing request counts from all uplink interfaces. `None` if there are no counted
-    /// interfaces or any read failed.
+    /// Outgoing request counts from all uplink interfaces. `None` if eBPF runs on none of them,
+    /// or any read failed.
     pub(super) requests: Option<Vec<RequestCounts>>,
-    /// Destinations of TCP SYNs and echo requests sent through the uplink. Only available if the
-    /// uplink has exactly one counted interface and its map is readable.
+    /// Destinations of TCP SYNs and echo requests sent through the uplink. Only available if eBPF
+    /// runs on exactly one uplink interface and its map is readable.
     pub(super) destinations: Option<Vec<Destination>>,
     /// Carrier state for each uplink interface. Empty if any of them is missing from the kernel.
     pub(super) links: BTreeMap<Arc<str>, LinkState>,
@@ -99,25 +99,18 @@ pub(super) const fn millis_from_ns(ns: u64) -> Millis {
 /// Converts an entry of the eBPF sender map. `port` is where the frames arrived, or `None` for
 /// outgoing frames.
 pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts {
-    let Sender {
-        asked: requests,
-        answered: replies,
-        announced: announcements,
-        ..
-    } = *sender;
     let claimed_address = VlanAddress {
         vlan: sender.vlan,
         address: sender.address,
     };
     SenderCounts {
-        place: claimed_address,
-        mac: sender.mac,
         is_proxied: sender.is_proxied,
         port: port.cloned(),
-        frames: [requests, replies, announcements],
+        frames: sender.frames_by_role(),
         first: millis_from_ns(sender.first_seen_ns),
         last: millis_from_ns(sender.last_seen_ns),
         last_answer: (sender.last_answer_ns > 0).then(|| millis_from_ns(sender.last_answer_ns)),
+        ..SenderCounts::new(claimed_address, sender.mac)
     }
 }
 
@@ -276,7 +269,7 @@ fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 first: millis_from_ns(attempts.first_ns),
                 last: millis_from_ns(attempts.last_ns),
                 has_answered: answered_by.is_some(),
-                silent_since: entry.silent_ns.map(millis_from_ns),
+                silent_since: entry.unanswered_since_ns().map(millis_from_ns),
             },
             expected: (
                 expected_to_succeed.count.into(),

@@ -54,15 +54,14 @@ impl NeighbourMonitor {
             }
 
             let mac_bindings = bindings(group, agent, self.southbound.as_ref());
-            let unchecked = &mut self.node_checks.unchecked;
-            // This reason is recorded for `Input::Bindings`, so "them" means the MAC bindings.
+            let failed_reads = &mut self.node_checks.unchecked;
             let bindings_error = if mac_bindings.is_none() {
-                Some("the southbound database has not sent them")
+                Some("the southbound database has not sent the MAC bindings")
             } else {
                 None
             };
-            unchecked.note(&name, Input::Bindings, bindings_error, now.at);
-            unchecked.note(
+            failed_reads.note(&name, Input::Bindings, bindings_error, now.at);
+            failed_reads.note(
                 &name,
                 Input::Counters,
                 bridge_reading.uplink_error.as_deref(),
@@ -84,14 +83,18 @@ impl NeighbourMonitor {
         let mut findings: Vec<_> = reading
             .kernel
             .into_iter()
-            .filter_map(|table| self.overflows.since_last(table).finding())
+            .filter_map(|table| {
+                self.kernel_table_overflows
+                    .with_new_overflows_only(table)
+                    .finding()
+            })
             .collect();
 
         findings.extend(self.diagnose_bridges(agent));
-        findings.retain(|finding| !self.may_heal(finding));
+        findings.retain(|finding| !self.is_awaiting_healing(finding));
 
         // Check for drops on OVN's meters, and for too many MAC bindings.
-        // Move the history out temporarily, because the inspections borrow all of `self`.
+        // Move `meters` out temporarily, because the inspections borrow all of `self`.
         let mut meters = std::mem::take(&mut self.meters);
         let inspections: Vec<_> = self.inspections(agent).collect();
         findings.extend(meters.assess(&inspections, &findings));
@@ -127,13 +130,13 @@ impl NeighbourMonitor {
         agent: AgentView<'_>,
         now: Now,
     ) -> Vec<Incident> {
-        let unchecked = &mut self.node_checks.unchecked;
-        unchecked.retain(|bridge| agent.topology.group(bridge).is_some(), now.at);
-        let is_unchecked = |incident: &Incident| {
-            unchecked.keeps_open(incident)
+        let failed_reads = &mut self.node_checks.unchecked;
+        failed_reads.retain(|bridge| agent.topology.group(bridge).is_some(), now.at);
+        let must_stay_open = |incident: &Incident| {
+            failed_reads.keeps_open(incident)
                 || Unchecked::follows_stall(incident, self.last_stall, now.at)
         };
-        let mut changes = self.incidents.update_partly(findings, is_unchecked, now);
+        let mut changes = self.incidents.update_partly(findings, must_stay_open, now);
         for incident in changes.iter().filter(|incident| !incident.is_over) {
             self.node_checks
                 .on_incident_opened(incident.cause(), now.at);
@@ -143,30 +146,30 @@ impl NeighbourMonitor {
         changes
     }
 
-    /// Returns every bridge's findings, including earlier ones that still await a repair.
+    /// Returns every bridge's findings, including earlier ones for neighbours that are still silent.
     fn diagnose_bridges(&mut self, agent: AgentView<'_>) -> Vec<Finding> {
         let mut findings = Vec::new();
         let mut previous = std::mem::take(&mut self.unrepaired);
         let mut unrepaired = BTreeMap::new();
         for mut inspection in self.inspections(agent) {
-            // Only treat a node MAC as stale if a frame once confirmed it, since the fabric may
-            // answer on behalf of all nodes.
+            // Only check the node addresses that are approved for static bindings. For the others,
+            // a different MAC may just mean that the network replies on behalf of the nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = agent.nodes.and_then(|nodes| nodes.confirmed(bridge));
             let mut bridge_findings = inspection.diagnose();
-            // Don't wait for a repair if some of the bridge's traffic is invisible to us (a blind
-            // spot), since we would never see the repair.
+            // Keep a silent neighbour's finding until it answers again. Skip this if some of the
+            // bridge's traffic is invisible to us (a blind spot), since we could miss the answer.
             if let Some(state) = self.bridges.get(bridge)
                 && state.blind_spot.is_none()
             {
-                let mut pending_repairs = previous.remove(bridge).unwrap_or_default();
-                pending_repairs.carry_over(
+                let mut silent_neighbours = previous.remove(bridge).unwrap_or_default();
+                silent_neighbours.carry_over(
                     &inspection,
                     &state.destinations,
                     &self.incidents,
                     &mut bridge_findings,
                 );
-                unrepaired.insert(Arc::clone(bridge), pending_repairs);
+                unrepaired.insert(Arc::clone(bridge), silent_neighbours);
             }
             findings.extend(bridge_findings);
         }

@@ -9,25 +9,26 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::Load;
 use neighsteer_ovn::node_checks::{
-    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, load, port_faults,
+    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, load as bridge_load,
+    port_faults,
 };
 use tokio::task::JoinSet;
 
 use super::resubmits::{MissedRouters, trace_node_requests, trace_probes};
 use crate::{
-    agent::errors::chain,
+    agent::errors::format_error_chain,
     audit::FollowerNoFlood,
     openflow::{Cookie, InstalledFlow, Match, Switch, unixctl::UnixCtl},
 };
 
-/// Resubmit budget per round; no new trace starts once it is spent. It covers every frame on a
-/// steered bridge, or a single frame through a large fan-out.
+/// Resubmit budget per round; no new trace starts once it is spent. This is enough to trace all
+/// sample frames on a steered bridge, but only one frame that is copied to many routers.
 const ROUND_RESUBMITS: usize = 1_000;
 /// How many actions count as one extra entry when estimating the size of a dump.
 const ACTIONS_PER_ENTRY: usize = 32;
 
-/// Optional work for this check. Every check dumps the common flows and retraces lost frames
-/// regardless.
+/// The work to do in addition to the basic check. The basic check dumps the flows that
+/// `port_faults` inspects, and repeats each trace in which the frame was not delivered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OptionalWork {
     /// The round number, if a periodic round of traces is due.
@@ -73,7 +74,7 @@ pub(super) async fn check_flows(
         match result {
             Ok(faults) => results.faults.extend(faults),
             Err(error) => {
-                let error = chain(&*error);
+                let error = format_error_chain(&*error);
                 tracing::debug!(%bridge, %error, "cannot check the flows");
                 results.errors.insert(Arc::clone(bridge), error);
             }
@@ -82,7 +83,7 @@ pub(super) async fn check_flows(
             results.resubmits.insert(Arc::clone(bridge), resubmits);
             results
                 .loads
-                .insert(Arc::clone(bridge), load(&subject, &traces));
+                .insert(Arc::clone(bridge), bridge_load(&subject, &traces));
         }
         let missed = traces.ports_beyond_limit(&subject.group);
         results.missed.insert(Arc::clone(bridge), missed);
@@ -163,8 +164,8 @@ pub(super) async fn dump(
     cost: &mut Cost,
 ) -> anyhow::Result<Vec<InstalledFlow>> {
     let mut dumps = JoinSet::new();
-    // `turns` counts ovs-vswitchd main loop iterations. Charge one for each additional dump.
-    cost.turns += filters.len().saturating_sub(1);
+    // Charge for each additional dump.
+    cost.add_loop_iterations(filters.len().saturating_sub(1));
     for matches in filters {
         let switch = switch.clone();
         let bridge = Arc::clone(bridge);

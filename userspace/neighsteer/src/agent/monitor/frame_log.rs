@@ -7,7 +7,7 @@ use neighsteer_ovn::healing::Repair;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    agent::word::{self, Word},
+    agent::static_str::{self, StaticStr},
     datapath::Event,
     redirect,
     time::{Millis, Now},
@@ -32,19 +32,19 @@ pub struct KeptEvent {
     /// The interface on which the frame was seen. Empty for redirect events.
     pub interface: Arc<str>,
     /// The frame's direction: `ingress` into the node, `egress` out of it.
-    #[serde(deserialize_with = "word::one")]
-    pub direction: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub direction: StaticStr,
     /// The kind of frame, such as `arp-reply`; or `redirect-start`, `redirect-end` or `repair`.
-    #[serde(deserialize_with = "word::one")]
-    pub kind: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub kind: StaticStr,
     /// The classifier's decision: what steering flows would do with the frame, whether or not they
     /// are installed.
-    #[serde(deserialize_with = "word::one")]
-    pub decision: Word,
+    #[serde(deserialize_with = "static_str::string")]
+    pub decision: StaticStr,
     /// The classifier's notes on the frame. Some mark it as invalid, so that `--validate drop`
     /// drops it.
-    #[serde(deserialize_with = "word::list")]
-    pub notes: Vec<Word>,
+    #[serde(deserialize_with = "static_str::list")]
+    pub notes: Vec<StaticStr>,
     /// The frame's length on the wire, in bytes.
     pub length: u32,
     /// Number of events dropped on this CPU since its previous event, due to rate limiting or a

@@ -67,7 +67,7 @@ impl NeighbourMonitor {
 
     /// Returns `true` if this finding should not open an incident yet because healing may still fix
     /// it.
-    pub(super) fn may_heal(&self, finding: &Finding) -> bool {
+    pub(super) fn is_awaiting_healing(&self, finding: &Finding) -> bool {
         let diagnosis = &finding.diagnosis;
         let (Some(bridge), Some(ip)) = (diagnosis.bridge.clone(), diagnosis.subject.address())
         else {

@@ -55,11 +55,7 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
             let entries = column(&text, "entries").next()?;
             let is_half_full = entries * 2 >= limit;
             Some(KernelTableUse {
-                table: KernelTable {
-                    family: family.name,
-                    entries,
-                    most: limit,
-                },
+                table: KernelTable::new(family.name, entries, limit),
                 host: if is_half_full {
                     host_entries(family.address_family)
                 } else {
@@ -79,11 +75,7 @@ pub(crate) fn tables_from_netlink() -> Vec<KernelTableUse> {
         .filter_map(|family| {
             let (entries, limit) = neighbour_tables::size(family.address_family).ok()?;
             Some(KernelTableUse {
-                table: KernelTable {
-                    family: family.name,
-                    entries,
-                    most: limit,
-                },
+                table: KernelTable::new(family.name, entries, limit),
                 host: host_entries(family.address_family),
                 overflows: 0,
             })
@@ -122,7 +114,7 @@ pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 impl Overflows {
     /// Replaces `usage.overflows` with the increase since the last call for that IP family. The
     /// first call yields 0, because earlier overflows could have happened at any time.
-    pub(super) fn since_last(&mut self, mut usage: KernelTableUse) -> KernelTableUse {
+    pub(super) fn with_new_overflows_only(&mut self, mut usage: KernelTableUse) -> KernelTableUse {
         let before = self.0.insert(usage.table.family, usage.overflows);
         usage.overflows = before.map_or(0, |before| usage.overflows.saturating_sub(before));
         usage
@@ -164,13 +156,9 @@ mod tests {
         let mut tracker = Overflows::default();
         let totals_since_boot = [7, 7, 9, 9];
         let increases = totals_since_boot.map(|overflows| {
-            let table = KernelTable {
-                family: "IPv4",
-                entries: 1,
-                most: 1_024,
-            };
+            let table = KernelTable::new("IPv4", 1, 1_024);
             tracker
-                .since_last(KernelTableUse {
+                .with_new_overflows_only(KernelTableUse {
                     table,
                     host: None,
                     overflows,

@@ -123,7 +123,7 @@ pub struct NeighbourMonitor {
     /// Each meter's drop count at the last read; `None` before the first.
     drop_totals: Option<DropTotals>,
     meters: MeterHistory,
-    overflows: kernel::Overflows,
+    kernel_table_overflows: kernel::Overflows,
     /// When ovs-vswitchd last answered.
     switch_answered_at: Millis,
     /// When a stall in the agent or ovs-vswitchd was last detected. Initially the agent's start
@@ -162,7 +162,7 @@ impl NeighbourMonitor {
             sees_egress: config.hook == Some(Hook::Tc),
             drop_totals: None,
             meters: MeterHistory::default(),
-            overflows: kernel::Overflows::default(),
+            kernel_table_overflows: kernel::Overflows::default(),
             switch_answered_at: now,
             last_stall: now,
             bridges: BTreeMap::new(),
@@ -206,13 +206,13 @@ impl NeighbourMonitor {
                     .poll_daemons(southbound_remotes, &mut self.budget);
                 self.check_rows(agent, rows, routing);
             }
-            Some(Pending::Poll(PollResult::Reading(reading))) => {
+            Some(Pending::Poll(PollResult::Reading(counters))) => {
                 update.has_new_counters = true;
-                update.incidents = self.apply_counters(reading, agent);
+                update.incidents = self.apply_counters(counters, agent);
             }
             // `Tables` carries everything read from the switch: FDBs, meters and service addresses.
             Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),
-            Some(Pending::Poll(PollResult::Missed(missed))) => self.set_missed_routers(missed),
+            Some(Pending::Poll(PollResult::Missed(routers))) => self.set_missed_routers(routers),
             Some(Pending::Southbound(event)) => {
                 if let Some(southbound) = &mut self.southbound {
                     southbound.apply(event, self.clock.now().at);
@@ -243,7 +243,7 @@ impl NeighbourMonitor {
             if bridge.mode != mode {
                 self.node_checks.request_retrace();
             }
-            let setup = self.node_checks.needs.setup(&group.bridge);
+            let setup = self.node_checks.needs.setup_for_bridge(&group.bridge);
             bridge.configure(group, rows, mode, setup.is_local_gateway);
         }
 
@@ -265,7 +265,7 @@ impl NeighbourMonitor {
         let has_fdb_fault = self
             .bridges
             .values()
-            .any(|bridge| bridge.forwarding.may_have_fault());
+            .any(|bridge| bridge.fdb_history.may_have_fault());
         let is_allowed = |read| {
             // Evidence of a fault allows a read sooner than the periodic timer would.
             let urgency = match read {
@@ -304,7 +304,7 @@ impl NeighbourMonitor {
         let storage_error = agent
             .mirrors
             .and_then(|mirrors| mirrors.storage_error.as_deref());
-        let lacks_bindings = |bridge: &str| {
+        let are_bridge_bindings_unknown = |bridge: &str| {
             let group = agent.topology.group(bridge);
             group.is_some_and(|group| bindings(group, agent, self.southbound.as_ref()).is_none())
         };
@@ -313,7 +313,7 @@ impl NeighbourMonitor {
             agent.topology,
             rows,
             mirror_faults.chain(storage_fault),
-            lacks_bindings,
+            are_bridge_bindings_unknown,
         );
     }
 
@@ -375,7 +375,7 @@ impl NeighbourMonitor {
                 switch::port_names_by_key(entries, &PortNames::from_rows(rows, &name))
             });
             if let Some(bridge) = self.bridges.get_mut(&name) {
-                bridge.forwarding.update(fdb, &bridge.neighbours, now);
+                bridge.fdb_history.update(fdb, &bridge.neighbours, now);
             }
         }
         for (name, addresses) in stats.services {
@@ -410,6 +410,7 @@ impl NeighbourMonitor {
         neighbour
             .into_iter()
             .flat_map(|neighbour| neighbour.claims.iter().rev())
+            // Only claims from incoming frames have a port.
             .filter(|claim| claim.port.is_some())
             .map(|claim| (claim.mac, claim.last))
     }
@@ -443,11 +444,11 @@ impl NeighbourMonitor {
             .copied()
     }
 
-    /// Returns the stored events after sequence number `number`.
+    /// Returns the stored events with a sequence number above `after`.
     #[must_use]
-    pub fn events(&self, number: u64) -> Vec<&KeptEvent> {
+    pub fn events(&self, after: u64) -> Vec<&KeptEvent> {
         self.events
-            .after(number)
+            .after(after)
             .map(|logged| &logged.event)
             .collect()
     }
@@ -467,27 +468,26 @@ impl NeighbourMonitor {
                 .redirects
                 .get(&**name)
                 .map_or(&[][..], |status| &status.active);
-            Some(Inspection {
-                evidence: Evidence {
+            let evidence = Evidence {
+                mirror: agent.mirrors.and_then(|mirrors| mirrors.for_bridge(name)),
+                missed: self.missed_routers.get(name).map_or(&[], Vec::as_slice),
+                nodes: agent.nodes.and_then(|nodes| nodes.for_bridge(name)),
+                ..Evidence::new(
                     group,
-                    // The table of neighbours seen in ARP and NDP frames.
-                    book: &bridge.neighbours,
-                    mirror: agent.mirrors.and_then(|mirrors| mirrors.for_bridge(name)),
-                    missed: self.missed_routers.get(name).map_or(&[], Vec::as_slice),
-                    forwarding: &bridge.forwarding,
-                    host: &bridge.kernel_neighbours,
-                    nodes: agent.nodes.and_then(|nodes| nodes.for_bridge(name)),
-                },
-                gateway: &bridge.gateway,
+                    &bridge.neighbours,
+                    &bridge.fdb_history,
+                    &bridge.kernel_neighbours,
+                )
+            };
+            Some(Inspection {
                 bindings: bindings(group, agent, self.southbound.as_ref())
                     .map(|rows| rows.with_redirects(redirects)),
                 requests: bridge.requests.as_ref(),
                 attempts: &bridge.attempts,
-                own: &bridge.own_addresses,
                 mode: bridge.mode,
                 // When the agent or ovs-vswitchd last stalled.
                 stalled: self.last_stall,
-                now,
+                ..Inspection::new(evidence, &bridge.gateway, &bridge.own_addresses, now)
             })
         })
     }

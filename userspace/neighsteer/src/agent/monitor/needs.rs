@@ -11,7 +11,7 @@ use neighsteer_ovn::node_checks::Meters;
 use tokio::task::JoinSet;
 
 use crate::{
-    agent::{config::Connection, db::oneshot, errors::chain},
+    agent::{config::Connection, db::oneshot, errors::format_error_chain},
     diagnosis::incidents::{Finding, MeterHistory},
     time::Millis,
     topology::BridgeGroup,
@@ -90,7 +90,7 @@ impl SteeringNeeds {
         });
     }
 
-    pub(super) fn setup(&self, bridge: &str) -> Setup {
+    pub(super) fn setup_for_bridge(&self, bridge: &str) -> Setup {
         self.setups.get(bridge).copied().unwrap_or_default()
     }
 
@@ -117,7 +117,7 @@ impl SteeringNeeds {
             .iter()
             .map(|(bridge, load)| {
                 let load = Load {
-                    setup: self.setup(bridge),
+                    setup: self.setup_for_bridge(bridge),
                     observed: self.observed.get(bridge).copied().unwrap_or_default(),
                     ..load.clone()
                 };
@@ -132,7 +132,7 @@ pub(crate) async fn read(connection: &Connection) -> Meters {
     match oneshot::read(connection, Meters::request()).await {
         Ok(snapshot) => Meters::from_snapshot(&snapshot),
         Err(error) => {
-            tracing::debug!(error = %chain(&error), "cannot read OVN's meters");
+            tracing::debug!(error = %format_error_chain(&error), "cannot read OVN's meters");
             Meters::default()
         }
     }

@@ -4,13 +4,14 @@
 //! Every check costs the OVS and OVN daemons CPU time, so it only starts when the shared [`Budget`]
 //! allows it. More urgent checks are allowed sooner: `Urgency::Timer` is a routine check, and
 //! `Urgency::Change` follows a change or a new incident. To *retrace* is to run `ofproto/trace`
-//! again for every sample frame, which is charged to the budget's reserve.
+//! again for every sample frame. That uses the budget's *reserve*, the CPU time that is set aside
+//! for unscheduled work.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use neighsteer_ovn::node_checks::{
     Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
-    Resubmits, Subject, Traces, Unchecked, Urgency,
+    Resubmits, Subject as CheckedBridge, Traces, Unchecked, Urgency,
 };
 use tokio::task::JoinSet;
 
@@ -70,7 +71,7 @@ pub(crate) struct NodeChecks {
     flow_task: JoinSet<FinishedFlowCheck>,
     /// The earliest time at which the next flow check may start.
     next_flow_check_at: Millis,
-    /// Number of trace rounds completed.
+    /// How many periodic rounds have finished. Each round traces the sample frames whose turn it is.
     round: usize,
     next_row_check_at: Millis,
     /// The bridges at the last tick.
@@ -92,6 +93,7 @@ pub(crate) struct NodeChecks {
     /// The inputs that could not be read, by bridge.
     pub(super) unchecked: Unchecked,
     pub(crate) resubmits: BTreeMap<Arc<str>, Resubmits>,
+    /// Decides from each bridge's load whether it needs healing or steering.
     pub(crate) needs: SteeringNeeds,
 }
 
@@ -166,7 +168,7 @@ impl NodeChecks {
     }
 
     /// Collects a completed flow check and starts the next one if it is due. If a check completed,
-    /// returns the routers that fan-out fails to reach.
+    /// returns the routers that miss frames which should be copied to all routers.
     pub(super) fn poll(
         &mut self,
         topology: &Topology,
@@ -292,7 +294,7 @@ impl NodeChecks {
             .map(|group| {
                 let mut traces = self.traces.remove(&group.bridge).unwrap_or_default();
                 traces.are_outdated |= needs_retrace;
-                (Subject::new(group, rows), traces)
+                (CheckedBridge::new(group, rows), traces)
             })
             .collect();
         let switch = self.switch.clone();
@@ -321,9 +323,11 @@ impl NodeChecks {
                 started_at,
                 finished_at,
             } = query;
-            // Charge for every daemon, since their main loop iterations also become more expensive
-            // on larger nodes.
-            budget.charge(Read::Daemon(client.daemon), Cost::for_dump(0), started_at);
+            // A query dumps no entries, but it runs the daemon's main loop, which takes longer on
+            // larger nodes.
+            let dumped_entries = 0;
+            let cost = Cost::for_dump(dumped_entries);
+            budget.charge(Read::Daemon(client.daemon), cost, started_at);
             let fault = client.daemon.fault(state);
             // Query a faulty daemon again without delay.
             let delay_ms = if fault.is_some() {
@@ -382,7 +386,7 @@ impl NodeChecks {
         topology: &Topology,
         rows: &Rows,
         mirror_faults: impl Iterator<Item = Fault>,
-        lacks_bindings: impl Fn(&str) -> bool,
+        are_bridge_bindings_unknown: impl Fn(&str) -> bool,
     ) {
         let now = self.clock.now().at;
         if now >= self.next_row_check_at {
@@ -393,7 +397,11 @@ impl NodeChecks {
                 .into_iter()
                 .chain(mirror_faults);
             let is_unchecked = |fault: &Fault| {
-                fault.is(Cause::NotMirrored) && fault.bridge.as_deref().is_some_and(&lacks_bindings)
+                fault.is(Cause::NotMirrored)
+                    && fault
+                        .bridge
+                        .as_deref()
+                        .is_some_and(&are_bridge_bindings_unknown)
             };
             self.history
                 .update_partly(&Check::Rows, faults, is_unchecked, [now, now]);

@@ -32,8 +32,8 @@ pub enum PollResult {
     Reading(Reading),
     /// The FDBs and meters of Open vSwitch.
     Tables(SwitchStats),
-    /// The gateway routers that a fanned-out frame does not reach. Never returned: the monitor
-    /// applies these itself.
+    /// The gateway routers that a fanned-out frame does not reach. The poller does not produce
+    /// this variant.
     Missed(MissedRouters),
 }
 
@@ -43,7 +43,7 @@ pub enum PollResult {
 pub(crate) struct Poller {
     bpffs: PathBuf,
     ovs_run_directory: PathBuf,
-    has_datapath: bool,
+    is_ebpf_enabled: bool,
     tick: Interval,
     counter_task: JoinSet<PollResult>,
     /// Ticks elapsed since the current counter read started.
@@ -63,7 +63,7 @@ impl Poller {
         Self {
             bpffs: config.bpffs.clone(),
             ovs_run_directory: config.connection.ovs_run_directory.clone(),
-            has_datapath: config.hook.is_some(),
+            is_ebpf_enabled: config.hook.is_some(),
             tick,
             counter_task: JoinSet::new(),
             skipped_ticks: 0,
@@ -107,7 +107,7 @@ impl Poller {
             .iter()
             .map(|group| {
                 let mut interfaces = Interfaces::default();
-                if self.has_datapath {
+                if self.is_ebpf_enabled {
                     interfaces.uplink = group.counted_interfaces().cloned().collect();
                     interfaces.other_ports.clone_from(&group.other_ports);
                 }

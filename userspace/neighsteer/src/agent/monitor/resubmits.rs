@@ -16,7 +16,7 @@ use neighsteer_ovn::node_checks::{Cost, Subject, Traces, node_request_cost, node
 use crate::{
     audit::{
         DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
-        deliveries, probes, unrequested,
+        deliveries, probes, unrequested as unrequested_deliveries,
     },
     openflow::{InstalledFlow, Port, Switch, unixctl::UnixCtlSession},
     rows::Rows,
@@ -93,16 +93,16 @@ pub(crate) async fn observe(
 }
 
 /// Traces sample ARP and NDP frames from the uplink, and counts each frame's resubmits and routers.
-pub(crate) async fn measure(
+pub(crate) async fn count_sample_resubmits(
     group: &BridgeGroup,
     names: &PortNames,
     control: &mut impl TraceSource,
 ) -> anyhow::Result<Vec<Lookups>> {
-    measure_frames(group, names, probes(group), control).await
+    count_resubmits(group, names, probes(group), control).await
 }
 
-/// Like [`measure`], for the given frames.
-pub(crate) async fn measure_frames(
+/// Like [`count_sample_resubmits`], for the given frames.
+pub(crate) async fn count_resubmits(
     group: &BridgeGroup,
     names: &PortNames,
     frames: Vec<(TrafficKind, Vec<u8>)>,
@@ -114,9 +114,10 @@ pub(crate) async fn measure_frames(
         let fields = Fields::from_frame(&frame);
         let datapath = DatapathPorts::default();
         let (translation, deliveries) =
-            translate(group, names, in_port, &fields, &datapath, control).await?;
+            trace_deliveries(group, names, in_port, &fields, &datapath, control).await?;
         // A flow may output to the source and also flood to it, so count distinct routers.
-        let routers = unrequested(&translation, &deliveries).map(|delivery| &delivery.router);
+        let routers =
+            unrequested_deliveries(&translation, &deliveries).map(|delivery| &delivery.router);
         measurements.push(Lookups {
             frame: kind,
             lookups: translation.lookups,
@@ -131,46 +132,47 @@ pub(crate) async fn measure_frames(
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type MissedRouters = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces the bridge's probes. New and previously lost probes are always traced, so that a stale
-/// result cannot keep a fault open. The rest are traced round-robin until `resubmit_budget`
-/// resubmits have been spent.
+/// Traces the bridge's sample frames. A frame is always traced if it is new or was dropped last
+/// time, so that a repaired fault stops being reported. The others are traced round-robin until
+/// `resubmit_budget` resubmits have been spent.
 pub(crate) async fn trace_probes(
-    subject: &Subject,
+    checked_bridge: &Subject,
     flows: &[InstalledFlow],
     traces: &mut Traces,
     mut resubmit_budget: usize,
     control: &mut impl TraceSource,
 ) -> anyhow::Result<Cost> {
     let mut cost = Cost::default();
-    let group = &subject.group;
+    let group = &checked_bridge.group;
     let datapath = DatapathPorts::default();
     let lost = traces.lost(group);
-    let mut probes = subject.probes(flows, &lost);
+    let mut probes = checked_bridge.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
     // New probes come first, then the least recently traced.
     probes.sort_by_key(|(probe, ..)| traces.sequence_number(*probe));
     for (probe, port, fields) in probes {
-        let is_round_robin = traces.sequence_number(probe).is_some() && !lost.contains(&probe);
-        if resubmit_budget > 0 || !is_round_robin {
-            let (translation, deliveries) = translate(
+        let counts_against_budget =
+            traces.sequence_number(probe).is_some() && !lost.contains(&probe);
+        if resubmit_budget > 0 || !counts_against_budget {
+            let (translation, deliveries) = trace_deliveries(
                 group,
-                &subject.names,
+                &checked_bridge.names,
                 port.into(),
                 &fields,
                 &datapath,
                 control,
             )
             .await?;
-            if is_round_robin {
+            if counts_against_budget {
                 resubmit_budget = resubmit_budget.saturating_sub(translation.lookups);
             }
             cost += Cost::for_trace(translation.lookups);
-            traces.insert(subject, probe, &translation, &deliveries);
+            traces.insert(checked_bridge, probe, &translation, &deliveries);
         }
     }
 
     // Trace replies to the followers, the gateway routers other than the source.
-    for reply in traces.follower_replies(subject) {
+    for reply in traces.follower_replies(checked_bridge) {
         for (kind, fields) in &reply.frames {
             let bridge = &reply.bridge;
             let flow = flow(reply.port.into(), fields);
@@ -192,18 +194,25 @@ pub(crate) async fn trace_probes(
 /// Traces requests for the node's own address. These are expensive and never affect an incident, so
 /// they are kept out of the probe rotation.
 pub(crate) async fn trace_node_requests(
-    subject: &Subject,
+    checked_bridge: &Subject,
     traces: &mut Traces,
     control: &mut impl TraceSource,
 ) -> anyhow::Result<Cost> {
-    let group = &subject.group;
+    let group = &checked_bridge.group;
     let datapath = DatapathPorts::default();
     let mut cost = Cost::default();
     let mut requests = Vec::new();
     for fields in node_requests(group) {
         let uplink = group.uplink.ofport.into();
-        let (translation, deliveries) =
-            translate(group, &subject.names, uplink, &fields, &datapath, control).await?;
+        let (translation, deliveries) = trace_deliveries(
+            group,
+            &checked_bridge.names,
+            uplink,
+            &fields,
+            &datapath,
+            control,
+        )
+        .await?;
         cost += Cost::for_trace(translation.lookups);
         requests.push(node_request_cost(&translation, &deliveries));
     }
@@ -212,7 +221,7 @@ pub(crate) async fn trace_node_requests(
 }
 
 /// Traces a frame and returns its translation and the gateway routers that would receive it.
-pub(crate) async fn translate(
+pub(crate) async fn trace_deliveries(
     group: &BridgeGroup,
     names: &PortNames,
     in_port: Port,

@@ -64,7 +64,7 @@ impl NeighbourMonitor {
             samples.add(
                 metrics::FRAME_RATE,
                 [bridge],
-                neighbours.rate().frames as f64,
+                neighbours.frame_rate().frames as f64,
             );
             for (interface, counts) in interface_counts {
                 for counter in &counts.counters {

@@ -10,7 +10,7 @@ use std::{
 use neighsteer_ovn::node_checks::Cost;
 
 use super::flow_check::dump;
-use crate::{agent::errors::chain, openflow::Switch, plan::ServiceScope};
+use crate::{agent::errors::format_error_chain, openflow::Switch, plan::ServiceScope};
 
 /// The flows to dump for each bridge. A node can have thousands of services, so only bridges with
 /// unanswered requests are included.
@@ -33,7 +33,7 @@ pub(super) async fn read(run_directory: &Path, scopes: Scopes, cost: &mut Cost) 
                 addresses_by_bridge.insert(bridge, addresses.collect());
             }
             Err(error) => {
-                tracing::debug!(%bridge, error = %chain(&*error), "cannot read the service addresses");
+                tracing::debug!(%bridge, error = %format_error_chain(&*error), "cannot read the service addresses");
             }
         }
     }

@@ -11,7 +11,7 @@ use neighsteer_ovn::{
 use crate::{
     agent::{
         config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
-        errors::chain,
+        errors::format_error_chain,
     },
     audit::PortNames,
     diagnosis::incidents::{FdbKey, FdbSnapshot, MeterDrops},
@@ -100,8 +100,8 @@ impl FdbReader {
             .read_fdbs(directory, bridges, may_dump_fdb, &mut snapshot)
             .await
         {
-            tracing::debug!(error = %chain(&*error), "cannot read the forwarding tables");
-            snapshot.fdb_error = Some(chain(&*error));
+            tracing::debug!(error = %format_error_chain(&*error), "cannot read the forwarding tables");
+            snapshot.fdb_error = Some(format_error_chain(&*error));
         }
         snapshot
     }
@@ -128,8 +128,7 @@ impl FdbReader {
                 _ if may_dump_fdb && size.entries <= MAX_DUMPED_ENTRIES => {
                     let entries = control.fdb_show(bridge).await?;
                     let cost = snapshot.costs.entry(Read::Fdb).or_default();
-                    // The dump takes one iteration of ovs-vswitchd's main loop.
-                    cost.turns += 1;
+                    cost.add_loop_iterations(1);
                     cost.entries += entries.len();
                     Some(entries)
                 }
@@ -162,8 +161,8 @@ pub(super) async fn read_meters(
     snapshot: &mut SwitchStats,
 ) {
     if let Err(error) = try_read_meters(run_directory, bridge, previous_drops, snapshot).await {
-        tracing::debug!(error = %chain(&*error), "cannot read ovn-controller's meters");
-        snapshot.meter_error = Some(chain(&*error));
+        tracing::debug!(error = %format_error_chain(&*error), "cannot read ovn-controller's meters");
+        snapshot.meter_error = Some(format_error_chain(&*error));
     }
 }
 
@@ -188,11 +187,11 @@ pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
         .find(|line| line.contains("Current/maximum MAC entries"))?;
     let (_, counts) = line.rsplit_once(':')?;
     let (entries, capacity) = counts.trim().split_once('/')?;
-    Some(FdbSnapshot {
-        entries: entries.parse().ok()?,
-        most: capacity.parse().ok()?,
-        ports: None,
-    })
+    Some(FdbSnapshot::new(
+        entries.parse().ok()?,
+        capacity.parse().ok()?,
+        None,
+    ))
 }
 
 async fn try_read_meters(
@@ -301,7 +300,7 @@ mod tests {
             let line = format!("  Current/maximum MAC entries in the table: {entries}/");
             let start = format!("Statistics for bridge \"{bridge}\":\n{line}");
             let table = fdb_size(&format!("{start}{max}\n  Total number of learned MAC entries: 7\n")).unwrap();
-            proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.most), format!("{entries}/{max}"));
+            proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.capacity()), format!("{entries}/{max}"));
             // Output that is truncated before the capacity must be rejected.
             let cut = start.floor_char_boundary(end.index(start.len()));
             proptest::prop_assert_eq!(fdb_size(&start[..cut]), None);
@@ -313,7 +312,7 @@ mod tests {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \
                     Current static MAC entries in the table : 1\n";
         let size = fdb_size(text).unwrap();
-        assert_eq!((size.entries, size.most), (3, 8192));
+        assert_eq!((size.entries, size.capacity()), (3, 8192));
         assert_eq!(fdb_size("no such bridge"), None);
         let names = parse_meter_names("arp-rate-limiter: 2\nacl-logging__6f4b: 3\n");
         assert_eq!(

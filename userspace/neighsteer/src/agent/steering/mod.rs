@@ -9,8 +9,8 @@
 //! The *steering lease* is a flow with a short timeout that the agent keeps renewing. If it
 //! expires, Open vSwitch deletes our steering flows.
 
-mod damage;
 pub(crate) mod lasting;
+mod pending_repairs;
 pub mod reconcile;
 mod record;
 mod shared;
@@ -44,7 +44,7 @@ impl Steering {
 
     /// Like [`run`](Self::run), but also publishes the ovnkube-node behaviour detected by each
     /// comparison.
-    pub(crate) async fn run_and_report(self, managers: watch::Sender<Managers>) {
+    pub(crate) async fn run_and_report(self, manager_behaviours: watch::Sender<Managers>) {
         let steering = Arc::new(self);
         let mut desired = steering.desired.clone();
         let mut tasks = JoinSet::new();
@@ -53,8 +53,8 @@ impl Steering {
             let bridges = Arc::clone(&desired.borrow_and_update());
             for (bridge, task) in handles.extract_if(.., |name, _| !bridges.contains_key(name)) {
                 task.abort();
-                managers.send_modify(|managers| {
-                    managers.remove(&bridge);
+                manager_behaviours.send_modify(|manager_behaviours| {
+                    manager_behaviours.remove(&bridge);
                 });
                 steering.statuses.send_modify(|statuses| {
                     statuses.remove(&bridge);
@@ -69,7 +69,7 @@ impl Steering {
                     let task = BridgeTask::new(
                         Arc::clone(&steering),
                         Arc::clone(bridge),
-                        managers.clone(),
+                        manager_behaviours.clone(),
                     );
                     tasks.spawn(task.run())
                 });

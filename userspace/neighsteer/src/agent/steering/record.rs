@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     agent::{
-        errors::chain,
+        errors::format_error_chain,
         model::DesiredBridge,
-        steering::reconcile::{AwaitsManager, Difference, Managed},
+        steering::reconcile::{AwaitsManager, Difference, Managed as ManagedByOvnkube},
     },
     plan::MAX_SERVICE_ADDRESSES,
 };
@@ -36,7 +36,7 @@ pub struct BridgeSteering {
     pub watched: bool,
     /// How many flows the agent wants on the bridge.
     pub flows: usize,
-    /// Number of service addresses whose ARP requests or NS our flows block from reaching the
+    /// Number of service addresses for which our flows keep ARP requests and NS away from the
     /// followers.
     pub service_addresses: usize,
     /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them
@@ -100,11 +100,11 @@ impl BridgeSteering {
 
     fn record_failure(&mut self, error: &anyhow::Error) {
         let bridge = &self.bridge;
-        let message = chain(&**error);
+        let message = format_error_chain(&**error);
         if self.last_error.as_ref() != Some(&message) {
             tracing::warn!(bridge, error = %message, "a bridge has not converged");
         }
-        if self.waits_for_manager || error.is::<Managed>() {
+        if self.waits_for_manager || error.is::<ManagedByOvnkube>() {
             // In both cases, the pass has removed our flows and flags.
             self.flows = 0;
             self.no_flood_ports = 0;

@@ -8,14 +8,14 @@ use super::record::BridgeSteering;
 use crate::{
     agent::{model::Desired, state::StateFile},
     openflow::Switch,
-    plan::ManagerSigns,
+    plan::ManagerBehaviours,
 };
 
 /// The steering status of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
 
 /// How ovnkube-node handles ARP and NDP on each bridge, keyed by bridge name.
-pub(crate) type Managers = BTreeMap<Arc<str>, ManagerSigns>;
+pub(crate) type Managers = BTreeMap<Arc<str>, ManagerBehaviours>;
 
 /// Keeps flows, no-flood flags and static FDB entries in sync with the plan, using one task per
 /// bridge.

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use super::reconcile::Bridge;
 use crate::{
     agent::{
-        errors::chain,
+        errors::format_error_chain,
         model::{Desired, DesiredBridge},
         state::{BridgeState, StateFile},
     },
@@ -46,7 +46,7 @@ pub(crate) async fn release_bridges(bridges: &Desired, switch: &Switch, state: &
         };
         let error = match timeout_at(deadline, bridge.converge()).await {
             Ok(Ok(_)) => continue,
-            Ok(Err(error)) => chain(&*error),
+            Ok(Err(error)) => format_error_chain(&*error),
             Err(_) => "ovs-vswitchd did not respond in time".to_owned(),
         };
         tracing::warn!(

@@ -34,7 +34,7 @@ pub struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
     /// Heal stale MACs: probe neighbours that send no return traffic, and announce EgressIPs that
-    /// receive none. Without --steer, this writes no flows or rows [default: on if the agent
+    /// receive no replies. Without --steer, this writes no flows or rows [default: on if the agent
     /// steers]
     #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
     heal: Option<bool>,
@@ -60,7 +60,7 @@ pub struct AgentSettings {
         help_heading = "Datapath"
     )]
     pub(crate) datapath: HookArg,
-    /// Set skb->mark of ARP and NDP to this number plus the decision's number (tc only)
+    /// Set skb->mark on ARP and NDP frames to MARK plus the classifier's decision code (tc only)
     #[arg(
         long,
         env = "NEIGHSTEER_TAG",
@@ -114,7 +114,7 @@ pub struct AgentSettings {
     startup_timeout: u64,
     /// Take over from an agent that is already running on this node, after preflight checks. If the
     /// running agent also has this flag, it hands over, and resumes if the new one exits. Otherwise
-    /// it must exit first. If a check fails, the exit code is 2
+    /// the running agent must exit first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
     /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other
@@ -265,7 +265,7 @@ impl AgentSettings {
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
         anyhow::ensure!(
             self.tag.is_none() || self.datapath == HookArg::Tc,
-            "--tag needs --datapath tc: a frame has no mark before tc"
+            "--tag needs --datapath tc: only a tc program can mark frames"
         );
         let gates = self.gates()?;
         self.connection.host.mode.check(gates)?;

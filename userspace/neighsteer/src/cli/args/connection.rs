@@ -28,7 +28,7 @@ pub struct ConnectionArgs {
         env = "NEIGHSTEER_OVS_DB"
     )]
     ovs_db: List<Remote>,
-    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir or
+    /// OVN's northbound database. A socket in /var/run/ovn is also looked for in --ovs-rundir and
     /// /var/run/ovn-ic
     #[arg(
         long,
@@ -49,13 +49,13 @@ pub struct ConnectionArgs {
         env = "NEIGHSTEER_OVS_RUNDIR"
     )]
     pub(crate) ovs_rundir: PathBuf,
-    /// The private key for `ssl:` remotes: PEM, not encrypted
+    /// The private key for `ssl:` remotes, as an unencrypted PEM file
     #[arg(long, value_name = "FILE", env = "NEIGHSTEER_PRIVATE_KEY")]
     private_key: Option<PathBuf>,
-    /// The certificate for `ssl:` remotes: PEM, followed by its intermediate certificates
+    /// The certificate for `ssl:` remotes in PEM format, followed by its intermediate certificates
     #[arg(long, value_name = "FILE", env = "NEIGHSTEER_CERTIFICATE")]
     certificate: Option<PathBuf>,
-    /// The CA certificates for `ssl:` remotes: PEM
+    /// The CA certificates for `ssl:` remotes in PEM format
     #[arg(long, value_name = "FILE", env = "NEIGHSTEER_CA_CERT")]
     ca_cert: Option<PathBuf>,
     #[command(flatten)]

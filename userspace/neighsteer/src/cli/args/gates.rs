@@ -98,11 +98,13 @@ impl clap::Args for GateArgs {
             .default_value(Resettable::Reset),
             flag(
                 SEGMENTATION_GATE,
-                "User-defined networks have gateway routers of their own on the shared bridge",
+                "Set this if user-defined networks have their own gateway routers on the shared \
+                 bridge",
             ),
             flag(
                 STEERING_GATE,
-                "Steer and mirror (OVN-Kubernetes' name for this gate). Needs --enable-network-segmentation",
+                "Enable steering and mirroring. This flag is named after the OVN-Kubernetes \
+                 feature gate. Needs --enable-network-segmentation",
             ),
         ])
     }

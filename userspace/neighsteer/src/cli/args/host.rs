@@ -13,8 +13,9 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Kind of node")]
 pub struct HostArgs {
-    /// full: the host, Open vSwitch and OVN are on this machine. dpu: the host is behind a
-    /// representor; IPv4 only. dpu-host: Open vSwitch and OVN are on the DPU
+    /// Use full if the host, Open vSwitch and OVN are all on this machine. Use dpu on a DPU, where
+    /// the host is behind a representor (IPv4 only). Use dpu-host on a host whose Open vSwitch and
+    /// OVN are on the DPU
     #[arg(long, value_name = "MODE", default_value_t, env = "NEIGHSTEER_MODE")]
     pub(crate) mode: NodeMode,
     #[command(flatten)]
@@ -31,7 +32,7 @@ pub struct HostArgs {
     host_interface: Vec<Arc<str>>,
 }
 
-/// The flags that identify a DPU's representors, for `attach` too.
+/// The flags that identify a DPU's representors. The `attach` command also accepts them.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RepresentorArgs {
     /// On a DPU: the bridge port that leads to the host. BRIDGE defaults to the default network's

@@ -36,8 +36,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
     /// static: every follower has a static binding for each node IP. asked: each gateway router
-    /// resolves a node by ARP or NDP when it needs it [default: asked; static if the two gates turn
-    /// steering on without --steer]
+    /// resolves a node by ARP or NDP when it needs it [default: asked; static if steering is
+    /// turned on by --enable-network-segmentation and --disable-udn-arp-ndp-flood without --steer]
     #[arg(
         long,
         value_parser = deprecated::node_bindings(),
@@ -56,8 +56,9 @@ pub struct NodeArgs {
         value_parser = Ranged::<usize>::new().range(0..=10_000_000)
     )]
     node_static_rows: usize,
-    /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former
-    /// one. No address in it gets a static binding. Repeatable
+    /// An additional masquerade subnet, such as one that the cluster used earlier. The node's own
+    /// subnets and OVN-Kubernetes' defaults are always included. No address in these subnets gets a
+    /// static binding. Repeatable
     #[arg(
         long,
         env = "NEIGHSTEER_MASQUERADE_SUBNET",
@@ -93,10 +94,8 @@ impl NodeArgs {
             bindings: self.node_bindings.unwrap_or(default_bindings),
             static_rows: self.node_static_rows,
             settings: Settings {
-                gather_ms: debounce_ms,
-                most_gather_ms: max_delay_ms,
                 masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),
-                ..Settings::default()
+                ..Settings::default().with_batching(debounce_ms, max_delay_ms)
             },
             keep_rows: false,
         }

@@ -10,7 +10,7 @@ use super::{
     config_file::{self, ConfigFile},
     deprecated, environment, running_agent, short_help, spelling,
 };
-use crate::agent::chain;
+use crate::agent::format_error_chain;
 
 /// This process' settings, merged from the command line, the environment and the configuration
 /// file.
@@ -58,7 +58,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
         Err(error) => {
             warnings.push(format!(
                 "the configuration file is ignored: {}",
-                chain(&*error)
+                format_error_chain(&*error)
             ));
             ConfigFile::default()
         }

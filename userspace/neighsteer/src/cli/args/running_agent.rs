@@ -51,7 +51,7 @@ pub(crate) fn supplied_settings(
     file: &ConfigFile,
 ) -> Option<Settings> {
     let matches = matches.subcommand_matches("agent")?;
-    let gate =
+    let is_feature_enabled =
         |id| gates::value_implied_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
     let flags = command.find_subcommand("agent")?.get_arguments();
     let values = flags.filter(|flag| !flag.is_hide_set()).filter_map(|flag| {
@@ -59,12 +59,14 @@ pub(crate) fn supplied_settings(
         let name = flag.get_long()?;
         let raw = matches.try_get_raw(id).ok().flatten()?;
         let values = match id {
-            // Which of these flags wins depends on where each was set. Clients only receive the
-            // values, so resolve any conflict here.
+            // If `--steer` contradicts a feature gate, precedence depends on where each was set.
+            // Clients only receive the values, so resolve the conflict here.
             gates::STEER_FLAG | gates::STEERING_GATE => {
-                vec![gate(gates::STEERING_GATE).to_string()]
+                vec![is_feature_enabled(gates::STEERING_GATE).to_string()]
             }
-            gates::SEGMENTATION_GATE => vec![gate(gates::SEGMENTATION_GATE).to_string()],
+            gates::SEGMENTATION_GATE => {
+                vec![is_feature_enabled(gates::SEGMENTATION_GATE).to_string()]
+            }
             _ if is_explicit(matches, id) || file.source_of(name).is_some() => raw
                 .map(|value| value.to_string_lossy().into_owned())
                 .collect(),
@@ -96,17 +98,17 @@ pub(super) fn merge_settings(
 ) -> Option<ConfigFile> {
     let (subcommand, sub_matches) = matches.subcommand()?;
     let has_config_flag = matches.value_source("config") == Some(ValueSource::CommandLine);
-    // `bundle` is clap's ID for `--from`.
+    // `--from` reads a saved bundle instead of this node. Its clap ID is `bundle`.
     let reads_bundle = || is_explicit(sub_matches, "bundle");
     if !INHERITING_COMMANDS.contains(&subcommand) || has_config_flag || reads_bundle() {
         return None;
     }
 
-    let agent = command.find_subcommand("agent")?;
+    let agent_command = command.find_subcommand("agent")?;
     let FetchedSettings {
         settings,
         is_complete,
-    } = fetch_settings(&state_directory(agent, sub_matches)?)?;
+    } = fetch_settings(&state_directory(agent_command, sub_matches)?)?;
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
@@ -142,27 +144,35 @@ pub(super) fn merge_settings(
         // The file may have changed since the agent read it, so drop settings that the agent lacks.
         file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     }
-    file.overlay_agent_settings(values, agent);
+    file.overlay_agent_settings(values, agent_command);
     Some(file)
 }
 
 /// Whether the user gave the prerequisite of `setting` a different value than the agent has. If so,
 /// the agent's value for `setting` no longer applies.
-fn is_prerequisite_overridden(setting: &str, agent: &Settings, matches: &ArgMatches) -> bool {
+fn is_prerequisite_overridden(
+    setting: &str,
+    agent_settings: &Settings,
+    matches: &ArgMatches,
+) -> bool {
     let Some((_, prerequisite)) = PREREQUISITES.iter().find(|(name, _)| *name == setting) else {
         return false;
     };
     let user_values = matches.try_get_raw(prerequisite).ok().flatten();
     let user_values = user_values.into_iter().flatten();
-    let agent_values = agent.values.get(*prerequisite).into_iter().flatten();
+    let agent_values = agent_settings
+        .values
+        .get(*prerequisite)
+        .into_iter()
+        .flatten();
     is_explicit(matches, prerequisite) && user_values.ne(agent_values.map(String::as_str))
 }
 
 /// Resolves `--state-dir`. Commands without that flag fall back to the environment variable and the
 /// file.
-fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
+fn state_directory(agent_command: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
     let state_dir_in = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
-    let state_dir_flag = agent
+    let state_dir_flag = agent_command
         .get_arguments()
         .filter(|flag| flag.get_id() == "state_dir");
     state_dir_in(sub_matches).or_else(|| {
@@ -204,8 +214,8 @@ fn fetch_settings(directory: &Path) -> Option<FetchedSettings> {
             .await
             .ok()?;
         let mut values = BTreeMap::from([("mode".to_owned(), vec![status.mode.to_string()])]);
-        // Set the gates rather than `steer`, so that the file still determines the `node-bindings`
-        // default.
+        // Set the feature gates, because setting `steer` could also change the default for
+        // `node-bindings`.
         let gates = [gates::SEGMENTATION_GATE, gates::STEERING_GATE];
         for id in gates {
             values.insert(id.replace('_', "-"), vec![status.steering_gate.to_string()]);

@@ -117,7 +117,7 @@ impl Bundle {
     fn read_single(input: &Input) -> anyhow::Result<Self> {
         let search = input.search()?;
         for failure in &search.failures {
-            print_to_stderr(&format!("warning: not searched for bundles: {failure}"));
+            print_to_stderr(&format!("warning: cannot search for bundles: {failure}"));
         }
         let [found] = &*search.bundles else {
             print_choices(&search.bundles);

@@ -1,5 +1,5 @@
 //! Defines the file names and encodings used in a bundle. Existing bundles depend on these, so
-//! changes must be purely additive.
+//! changes must be purely additive. Each file in a bundle is called a part.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

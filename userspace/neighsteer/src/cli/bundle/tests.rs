@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    agent::{api::socket::Command, chain},
+    agent::{api::socket::Command, format_error_chain},
     ovsdb::{Change, Datum, Uuid},
 };
 
@@ -32,7 +32,7 @@ fn unpack(packed: &[u8]) -> anyhow::Result<Bundle> {
 }
 
 fn unpack_error(packed: &[u8]) -> String {
-    chain(&*unpack(packed).unwrap_err())
+    format_error_chain(&*unpack(packed).unwrap_err())
 }
 
 fn pack_files(files: &[(&str, &str)]) -> Vec<u8> {

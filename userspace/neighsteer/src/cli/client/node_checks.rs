@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use neighsteer_contract::List;
 use neighsteer_ovn::node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults};
 use tokio::time::sleep;
 
@@ -51,7 +52,7 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
     if let Some(fault) = Daemon::Controller.fault(state) {
         return Some(fault);
     }
-    open_faults(source, Cause::DaemonDown)
+    query_open_faults(source, Cause::DaemonDown)
         .await
         .into_iter()
         .find(|fault| {
@@ -62,11 +63,11 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
 }
 
 /// The agent's open incidents with this cause.
-pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
+pub(crate) async fn query_open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     let answer = source
         .query_agent::<IncidentsAnswer>(Command::Incidents)
         .await;
-    let open_incidents = answer.unwrap_or_default().open.0;
+    let List(open_incidents) = answer.unwrap_or_default().open;
     open_incidents
         .into_iter()
         .map(Fault::from)
@@ -74,49 +75,53 @@ pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
         .collect()
 }
 
-/// Collects the data needed to check a bridge, called the *subject* of the checks. Which ports have
-/// receiving or forwarding disabled is only known on a live node.
-pub(crate) async fn read_subject(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
+/// Collects the data needed to check a bridge. Which ports have receiving or forwarding disabled
+/// is only known on a live node.
+pub(crate) async fn read_bridge_state(
+    source: &Source,
+    group: &BridgeGroup,
+    rows: &Rows,
+) -> Subject {
     match source {
-        Source::Live { connection, .. } => live_subject(connection, group, rows).await,
+        Source::Live { connection, .. } => read_live_bridge_state(connection, group, rows).await,
         Source::Recorded { .. } => Subject::new(group, rows),
     }
 }
 
-/// Like [`read_subject`], for the live node.
-pub(crate) async fn live_subject(
+/// Like [`read_bridge_state`], for the live node.
+pub(crate) async fn read_live_bridge_state(
     connection: &Connection,
     group: &BridgeGroup,
     rows: &Rows,
 ) -> Subject {
-    let mut subject = Subject::new(group, rows);
+    let mut bridge_state = Subject::new(group, rows);
     let switch = Switch::new(&connection.ovs_run_directory);
     // Errors can be ignored here: commands report an unresponsive bridge when they dump its flows.
-    subject.blocked = switch
+    bridge_state.blocked = switch
         .blocked_ports(&group.bridge)
         .await
         .unwrap_or_default();
-    subject
+    bridge_state
 }
 
 /// Traces probe frames through a bridge and returns the traces with any faults found. The no-flood
-/// fault is omitted because commands report `flags` separately, in a stable output format.
+/// fault is omitted because commands report `no_flood` separately, in a stable output format.
 pub(crate) async fn bridge_faults(
-    subject: &Subject,
+    bridge_state: &Subject,
     flows: &[InstalledFlow],
-    flags: Option<&FollowerNoFlood>,
+    no_flood: Option<&FollowerNoFlood>,
     control: &mut impl TraceSource,
 ) -> anyhow::Result<(Traces, Vec<Fault>)> {
     let mut traces = Traces::default();
     let unlimited_budget = usize::MAX;
-    match trace_probes(subject, flows, &mut traces, unlimited_budget, control).await {
+    match trace_probes(bridge_state, flows, &mut traces, unlimited_budget, control).await {
         // Bundles from older versions only contain traces for the first probes.
         Err(error) if error.is::<NotTraced>() => {}
         Err(error) => return Err(error),
         Ok(_) => {}
     }
-    let mut faults = port_faults(subject, flows);
-    traces.add_faults(subject, flags, &mut faults);
+    let mut faults = port_faults(bridge_state, flows);
+    traces.add_faults(bridge_state, no_flood, &mut faults);
     faults.retain(|fault| !fault.is(Cause::NoFlood));
     Ok((traces, faults))
 }

@@ -12,7 +12,7 @@ use crate::{
 
 /// Reads the Node and UplinkState objects once. Also returns a warning for each object that was
 /// skipped.
-pub(crate) async fn inventory(
+pub(crate) async fn read_inventory(
     source: SourceConfig,
 ) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
     // Retrying may help with an API server, but a bad file would just fail again.

@@ -20,7 +20,7 @@ use crate::{
 #[command(after_help = "\
 Examples:
   neighsteer config show
-  neighsteer config show --mirror asked   # the settings with this flag")]
+  neighsteer config show --mirror asked   # preview the effect of a flag")]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -59,7 +59,8 @@ pub(crate) fn show(
             let value = setting.value.as_deref().unwrap_or("-");
             [setting.name.clone(), value.to_owned(), setting.from.clone()]
         });
-        output.table("setting|value|from", rows, [])
+        let right_aligned_columns = [];
+        output.table("setting|value|from", rows, right_aligned_columns)
     })?;
     Ok(())
 }

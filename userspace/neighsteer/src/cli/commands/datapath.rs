@@ -24,20 +24,21 @@ use crate::{
 
 /// Footnote for the counters table. The eBPF program sees frames before the kernel passes them to a
 /// VLAN interface or the bridge.
-const DECISION_NOTE: &str = "note: a decision is what the steering flows would do; frames for the host's own VLAN \
-     interfaces count too, but bypass the bridge";
+const DECISION_NOTE: &str = "note: the decision column shows what the steering flows would do. Frames for the host's own VLAN \
+     interfaces are counted too, although they bypass the bridge";
 
 /// The flags of `neighsteer attach`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-For an interface in another network namespace use nsenter. `ip netns exec` gives the command a /sys of its
-own, and the pins vanish with it. On a DPU's representor, what the host sends counts as egress.
+For an interface in another network namespace, use nsenter. `ip netns exec` mounts a temporary /sys,
+so the pinned eBPF objects would be lost when the command exits.
+On a DPU's representor, frames from the host are counted as egress.
 
 Examples:
   neighsteer attach ens3
       count ARP and NDP by kind
   neighsteer attach ens3 --bridge-mac 02:42:ac:12:00:03 --vlan 100
-      count them by the decision of the steering flows, too
+      also count them by what the steering flows would do with them
   neighsteer attach ens3 --validate drop
       drop invalid NDP
   nsenter --net=/run/netns/blue neighsteer attach eth0")]
@@ -50,7 +51,7 @@ pub struct AttachArgs {
     hook: Hook,
     #[command(flatten)]
     policy: PolicyArgs,
-    /// Set skb->mark of ARP and NDP to this number plus the decision's number (tc only)
+    /// Set skb->mark on ARP and NDP frames to MARK plus the classifier's decision code (tc only)
     #[arg(long, value_name = "MARK", value_parser = policy::parse_tag)]
     tag: Option<u32>,
     /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
@@ -60,7 +61,7 @@ pub struct AttachArgs {
     representors: RepresentorArgs,
     #[command(flatten)]
     bpffs: BpffsArgs,
-    /// Use the clsact qdisc although the kernel has TCX
+    /// Use the clsact qdisc even if the kernel supports TCX
     #[arg(long, hide = true)]
     clsact: bool,
 }
@@ -119,7 +120,7 @@ pub struct StatsArgs {
 pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     anyhow::ensure!(
         args.tag.is_none() || args.hook == Hook::Tc,
-        "--tag needs --hook tc: a frame has no mark before tc"
+        "--tag needs --hook tc: only a tc program can mark frames"
     );
     let attached = datapath::attach(&AttachOptions {
         interface: args.interface.clone(),
@@ -206,7 +207,7 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
             Ok(stats) => readable.push(stats),
             Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
-                tracing::warn!(error = %crate::agent::chain(&error), "cannot read the counters of another interface")
+                tracing::warn!(error = %crate::agent::format_error_chain(&error), "cannot read the counters of another interface")
             }
         }
     }
@@ -284,7 +285,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
                 },
                 counter.packets.to_string(),
                 counter.bytes.to_string(),
-                format_age_ns(now_ns, counter.last_seen_ns),
+                format_age_ns(now_ns.saturating_sub(counter.last_seen_ns)),
             ]
         });
         let header = "direction|kind|decision|packets|bytes|last seen";
@@ -320,14 +321,12 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
 /// Formats the time between two instants in ms as `5 s ago`, `3 min ago` and so on.
 pub(crate) fn format_age_ms(now_ms: i64, then_ms: i64) -> String {
     let ms = u64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(0);
-    let start_ns = 0;
-    format_age_ns(ms.saturating_mul(1_000_000), start_ns)
+    format_age_ns(ms.saturating_mul(1_000_000))
 }
 
-/// Formats the time between two nanosecond timestamps, using the largest unit that yields a value
-/// of at least two.
-fn format_age_ns(now_ns: u64, then_ns: u64) -> String {
-    let seconds = Duration::from_nanos(now_ns.saturating_sub(then_ns)).as_secs();
+/// Formats an age in nanoseconds, using the largest unit that yields a value of at least two.
+fn format_age_ns(age_ns: u64) -> String {
+    let seconds = Duration::from_nanos(age_ns).as_secs();
     match seconds {
         0..120 => format!("{seconds} s ago"),
         120..7200 => format!("{} min ago", seconds / 60),
@@ -515,7 +514,7 @@ mod tests {
             (7200, "2 h ago"),
             (172_800, "2 d ago"),
         ] {
-            assert_eq!(format_age_ns(seconds * 1_000_000_000, 0), text);
+            assert_eq!(format_age_ns(seconds * 1_000_000_000), text);
         }
     }
 }

@@ -28,8 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An event is the first frame of a host with a given address and MAC, a frame that fails a check, the repair
-of a stale MAC, or the start or end of a redirect after a failover. The agent keeps the last 2,000.
+The agent records an event when it first sees a host with a given address and MAC, when a frame
+fails a check, when it repairs a stale MAC, and when a redirect starts or ends after a failover.
+It keeps the last 2,000 events.
 
 Examples:
   neighsteer events
@@ -74,10 +75,13 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             file.flush().context("cannot write the frames")?;
         }
         if args.recent && last_number == 0 {
-            print_to_stderr("the agent has seen no ARP/NDP event yet");
+            print_to_stderr("the agent has not seen any ARP/NDP events yet");
         }
-        // Wait for the next poll. `Ok` means that `stop` completed first.
-        if args.recent || timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
+        if args.recent {
+            return Ok(Finding::Clean);
+        }
+        let stop_requested = timeout(POLL_INTERVAL, &mut stop).await.is_ok();
+        if stop_requested {
             return Ok(Finding::Clean);
         }
     }
@@ -122,8 +126,8 @@ fn describe(event: &LoggedEvent) -> String {
     let kind = event.kind;
     let decision = event.decision;
     let direction_label = match event.direction {
-        "egress" => "out by",
-        _ => "in by",
+        "egress" => "sent on",
+        _ => "received on",
     };
     let mut line = format!("{time} {direction_label} {interface} {kind}");
     let addresses = Addresses::from_frame(&frame_bytes(event));
@@ -139,8 +143,8 @@ fn describe(event: &LoggedEvent) -> String {
     }
     match event.lost {
         0 => {}
-        1 => line += "; 1 frame before it was lost",
-        lost => line += &format!("; {lost} frames before it were lost"),
+        1 => line += "; 1 earlier frame was lost",
+        lost => line += &format!("; {lost} earlier frames were lost"),
     }
     line
 }
@@ -152,8 +156,9 @@ mod tests {
     #[test]
     fn description_includes_addresses_decision_and_lost_frames() {
         let event = serde_json::json!({
-            "at_ms": 3_723_004, "interface": "eth1", "kind": "arp-reply", "decision": "steer-arp", "lost": 2,
-            "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\
+            "at_ms": 3_723_004, "interface": "eth1", "kind": "arp-reply",
+            "decision": "steer-arp", "lost": 2, "notes": ["odd-sender"],
+            "frame": "0242ac12000f5254001234560806000108000604000252540012345\
                 6ac1200010242ac12000fac120003",
         });
         let event: LoggedEvent = serde_json::from_value(event).unwrap();
@@ -161,8 +166,8 @@ mod tests {
         assert_eq!(frame_bytes(&event).len(), 42);
         assert_eq!(
             line,
-            "01:02:03.004 in by eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; steer-arp \
-             (odd-sender); 2 frames before it were lost"
+            "01:02:03.004 received on eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; \
+             steer-arp (odd-sender); 2 earlier frames were lost"
         );
     }
 }

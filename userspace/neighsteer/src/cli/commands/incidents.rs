@@ -58,8 +58,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
             print(incident, now_ms, output)?;
         }
         if args.all {
-            let ended_incidents = &report.over;
-            for incident in ended_incidents.iter() {
+            for incident in report.resolved().iter() {
                 print(incident, now_ms, output)?;
             }
         }
@@ -79,7 +78,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         }
         Ok(())
     })?;
-    Ok(Finding::if_any(is_any_open))
+    Ok(Finding::found_if(is_any_open))
 }
 
 fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {

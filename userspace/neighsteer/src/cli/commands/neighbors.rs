@@ -89,8 +89,10 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
             };
             return writeln!(output, "{message}");
         }
+        // The last column holds the notes, and has no title.
         let header =
             "bridge|vlan|address|mac|port|requests|replies|announcements|last seen|routers|other|";
+        // Right-align the VLAN, the three frame counts and the two router counts.
         let numeric_columns = [1, 5, 6, 7, 9, 10];
         output.table(header, rows, numeric_columns)?;
         let unread_counts = neighbours
@@ -234,16 +236,20 @@ fn table_rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     if !neighbour.record.shared_by.is_empty() {
         notes.push("shared".to_owned());
     }
-    let requesting_networks = neighbour.asked_by.len();
+    let requesting_networks = neighbour.requesting_networks().len();
     if requesting_networks > 0 {
-        notes.push(format!("requested by {requesting_networks}"));
+        let noun = if requesting_networks == 1 {
+            "network"
+        } else {
+            "networks"
+        };
+        notes.push(format!("requested by {requesting_networks} {noun}"));
     }
 
     let row = |position: usize, claim: Option<&Claim<Arc<str>>>| {
         let first_row_only = |text| if position == 0 { text } else { String::new() };
         // Without a claim, show the MAC in the source router's binding.
         let mac = claim.map(|claim| claim.mac).or(neighbour.source);
-        let requests = claim.map(|claim| claim.asked);
         let replies = claim.map(|claim| claim.answered);
         let routers_with_other_mac = neighbour.others;
         let port = claim.map_or("-", |claim| claim.port.as_deref().unwrap_or("this node"));
@@ -253,7 +259,7 @@ fn table_rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
             first_row_only(neighbour.address.to_string()),
             or_dash(mac),
             port.to_owned(),
-            or_dash(requests),
+            or_dash(claim.map(Claim::requests)),
             or_dash(replies),
             or_dash(claim.map(|claim| claim.announced)),
             last_seen(claim, now_ms),
@@ -315,7 +321,7 @@ mod tests {
             lines,
             [
                 "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, \
-                 disputed, requested by 1",
+                 disputed, requested by 1 network",
                 "|||52:00:00:00:00:0b|eth1|1|2|0|4 s ago|||",
             ]
         );

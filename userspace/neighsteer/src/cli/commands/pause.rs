@@ -88,7 +88,7 @@ async fn run(
         writeln!(output, "{}", report.describe())
     })?;
     let is_unfinished = !report.is_done();
-    Ok(Finding::if_any(is_unfinished))
+    Ok(Finding::found_if(is_unfinished))
 }
 
 fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {

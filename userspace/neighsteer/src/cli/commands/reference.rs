@@ -61,7 +61,10 @@ fn render_page(page: &Path, generated: &str) -> anyhow::Result<String> {
 fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Error> {
     cli.build();
     Ok([
-        ("commands.md", command_sections(&cli)? + &output_words()),
+        (
+            "commands.md",
+            command_sections(&cli)? + &output_terms_section(),
+        ),
         ("settings.md", settings_tables(&cli)?),
         ("metrics.md", metrics_table()?),
         ("incidents.md", causes_table()?),
@@ -137,7 +140,7 @@ fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
 }
 
 /// The Markdown section that lists the names of frame kinds, decisions and checks.
-fn output_words() -> String {
+fn output_terms_section() -> String {
     let kinds = Kind::ALL.map(Kind::name).join(", ");
     let decisions = Decision::ALL.map(Decision::name).join(", ");
     let checks = Check::ALL.map(|check| check.to_string()).join(", ");

@@ -6,7 +6,6 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io::IsTerminal as _,
     path::Path,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -121,20 +120,9 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     result
 }
 
-/// Counts the ARP and NDP frames in which one MAC has used an address.
-fn frames_from_mac(claim: &Claim<Arc<str>>) -> u64 {
-    let Claim {
-        asked: requests,
-        answered: replies,
-        announced: announcements,
-        ..
-    } = *claim;
-    requests + replies + announcements
-}
-
 /// Sums the requests, replies and announcements of every MAC that uses the address.
 fn frame_count(neighbour: &Neighbor) -> u64 {
-    neighbour.claims.iter().map(frames_from_mac).sum()
+    neighbour.claims.iter().map(Claim::frames).sum()
 }
 
 /// Fits the [`HEADER`] columns into `max_width` characters, returning `None` for any that don't
@@ -230,7 +218,7 @@ impl View {
                 .filter(|neighbour| *neighbour.bridge == **bridge)
                 .flat_map(|neighbour| neighbour.claims.iter())
                 .filter(|claim| claim.port.is_none())
-                .map(frames_from_mac)
+                .map(Claim::frames)
                 .sum();
             let samples = self.sent_samples.entry(bridge.clone()).or_default();
             samples.push_back(SentSample {

@@ -29,7 +29,7 @@ pub enum Finding {
 
 impl Finding {
     /// Returns [`Finding::Found`] if `found` is true.
-    pub(super) const fn if_any(found: bool) -> Self {
+    pub(super) const fn found_if(found: bool) -> Self {
         if found { Self::Found } else { Self::Clean }
     }
 }

@@ -29,19 +29,19 @@ pub struct Delivery {
     /// The name of the patch port on the traced bridge; `PEER of BRIDGE` if only the other end is
     /// known.
     pub port: Arc<str>,
-    /// The number of flow table lookups behind the port.
+    /// The number of flow table lookups after the frame crosses the port.
     pub lookups: usize,
-    /// Whether the frame causes a packet-in behind the port, from which ovn-controller may learn a
-    /// binding.
+    /// Whether the frame causes a packet-in after crossing the port, from which ovn-controller may
+    /// learn a binding.
     pub learns: bool,
-    /// Whether Open vSwitch reached its resubmit limit behind the port.
+    /// Whether Open vSwitch reached its resubmit limit after the frame crosses the port.
     pub cut_off: bool,
 }
 
 /// Returns the routers and networks that a traced frame reached through patch ports, in order.
 ///
-/// Ports followed by only one lookup are omitted, because that means the frame was dropped on
-/// arrival, either due to its VLAN or at the resubmit limit.
+/// A port is omitted if the bridge at its other end did only one lookup. The frame was then dropped
+/// on arrival, either due to its VLAN or at the resubmit limit.
 #[must_use]
 pub fn deliveries(
     group: &BridgeGroup,
@@ -90,8 +90,9 @@ pub fn deliveries(
 
 /// Returns the deliveries to routers, excluding any made by a `learn` flow.
 ///
-/// A `learn` flow forwards replies to a follower that recently sent a request. The flow matches
-/// only part of the address.
+/// A `learn` flow forwards replies to a follower that recently sent a request, so these
+/// deliveries are expected. It matches only part of the neighbour's IP address, and may therefore
+/// forward other neighbours' replies too.
 pub fn unrequested<'a>(
     translation: &'a Translation,
     deliveries: &'a [Delivery],
@@ -189,6 +190,7 @@ pub fn disagreements(
 ) -> Vec<Disagreement> {
     let group = frame.group;
     let decision = frame.decision;
+    let has_steering_flows = frame.is_steered;
     let is_from_ingress = group
         .ingress_ports()
         .any(|port| frame.in_port == Port::Number(port.ofport));
@@ -203,7 +205,7 @@ pub fn disagreements(
     let hits_steering_flow = first_step.is_some_and(is_steering);
     // The classifier is unaware of service addresses. For these, only require that no follower
     // receives the frame.
-    let hits_service_flow = frame.is_steered && first_step.is_some_and(is_for_service);
+    let hits_service_flow = has_steering_flows && first_step.is_some_and(is_for_service);
     let must_reach_source = decision.is_steered() && !hits_service_flow;
 
     let mut found = Vec::new();
@@ -211,7 +213,7 @@ pub fn disagreements(
         found.push(Disagreement::NotSteered {
             decision: decision.name(),
             priority: first_step.and_then(|step| step.priority),
-            none_installed: !frame.is_steered,
+            none_installed: !has_steering_flows,
         });
     }
     if !decision.is_steered() && hits_steering_flow {

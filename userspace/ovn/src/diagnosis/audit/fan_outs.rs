@@ -1,5 +1,7 @@
 //! Detects fan-outs: reachable flows that copy neighbour or multicast traffic to more than one
 //! gateway router.
+//!
+//! A *region* is a set of frames, described by OpenFlow match fields.
 
 use std::{
     cmp::Reverse,
@@ -35,7 +37,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     // Apart from the uplink and secondary localnet ports, every patch port leads to a gateway
     // router, even if that router is not in the group.
     let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|port| port.ofport).collect();
-    let routers = &observed.names.patches - &ingress;
+    let routers = &observed.names.patch_ports - &ingress;
     let flooded_ports: BTreeSet<OfPort> = observed
         .ports
         .iter()
@@ -43,7 +45,11 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .map(|port| port.ofport)
         .collect();
     let flooded_routers = &routers & &flooded_ports;
-    let flooded_source = &flooded_routers & &BTreeSet::from([group.source.ofport]);
+    let source_port_if_flooded: BTreeSet<OfPort> = flooded_routers
+        .iter()
+        .copied()
+        .filter(|port| *port == group.source.ofport)
+        .collect();
 
     let mut flows: Vec<&Flow> = observed
         .flows
@@ -67,13 +73,14 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     let mut fan_outs: BTreeMap<usize, FanOut> = BTreeMap::new();
     for (kind, region) in traffic_by_port(group, observed) {
         let in_port = region.fields.in_port;
-        // On a steered bridge, followers that lack no-flood are reported separately. Including
-        // `OtherMulticast` would flag every IP flow that ends in `NORMAL`.
+        // Flooding to followers is ignored in two cases. On a steered bridge, followers that lack
+        // no-flood are reported separately. For `OtherMulticast`, counting them would flag every IP
+        // flow that ends in `NORMAL`.
         let include_followers = !is_steered && kind != TrafficKind::OtherMulticast;
         let flooded = if include_followers {
             &flooded_routers
         } else {
-            &flooded_source
+            &source_port_if_flooded
         };
         let count_routers =
             |entry: &AnalysedFlow<'_>| entry.count_reached_routers(kind, in_port, flooded);
@@ -109,12 +116,14 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     fan_outs.into_values().collect()
 }
 
-/// Lists the traffic to expect on each port where ARP or NDP can arrive.
+/// Lists the traffic to expect on each port where ARP or NDP can arrive. Each entry is a kind of
+/// traffic and the set of frames that it covers.
 ///
-/// External hosts can send every kind, and the local host can send any ARP or NDP. Routers never
-/// send NDP to the shared address, because they never receive an NS from it. Routers are
-/// interchangeable unless a multi-output flow matches on their ingress port, so the first follower
-/// represents the rest.
+/// External hosts can send every kind, and the local host can send any ARP or NDP. Unicast NDP is
+/// not expected from routers: the host shares their address, so it never sends them an NS to answer.
+///
+/// The first follower represents all followers, except those whose port is matched by a flow with
+/// several outputs.
 fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
     let names = &observed.names;
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
@@ -138,7 +147,7 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
         .ports
         .iter()
         .map(|port| port.ofport)
-        .filter(|ofport| !names.patches.contains(ofport));
+        .filter(|ofport| !names.patch_ports.contains(ofport));
     let ports: BTreeSet<Port> = external_ports
         .iter()
         .copied()
@@ -158,7 +167,7 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
         };
         for kind in TrafficKind::value_variants().iter().filter(can_arrive) {
             let mut region = kind.region(group, port);
-            if names.access.contains(&names.name(port)) {
+            if names.vlan_access_ports.contains(&names.name(port)) {
                 region.fields.dl_vlan = Some(UNTAGGED);
             }
             if host_ports.contains(&port) {
@@ -205,12 +214,12 @@ impl<'a> AnalysedFlow<'a> {
                 _ => None,
             })
             .collect();
-        let is_all = outputs_to_all(flow);
-        let is_output = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
+        let has_all_action = outputs_to_all(flow);
+        let is_output = |port: &&OfPort| has_all_action || outputs.contains(&Port::Number(**port));
         Self {
             position,
             flow,
-            output_count: if is_all {
+            output_count: if has_all_action {
                 router_ports.len()
             } else {
                 outputs.len()

@@ -235,14 +235,14 @@ pub struct RouterRows {
 
 impl RouterRows {
     /// Yields each non-empty category as a verb phrase and the affected neighbours.
-    pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
-        let kinds = [
-            ("waits for", &self.late),
-            ("lacks", &self.missing),
+    pub(super) fn phrases(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
+        let phrases = [
+            ("is still waiting for a row for", &self.late),
+            ("has no row for", &self.missing),
             ("has an old row for", &self.stale),
             ("has another MAC for", &self.wrong),
         ];
-        kinds.into_iter().filter(|(_, ips)| !ips.is_empty())
+        phrases.into_iter().filter(|(_, ips)| !ips.is_empty())
     }
 
     pub(super) fn has_problems(&self) -> bool {
@@ -252,8 +252,8 @@ impl RouterRows {
     }
 
     fn text(&self) -> String {
-        self.kinds()
-            .map(|(kind, ips)| format!("{kind} {}", names(ips)))
+        self.phrases()
+            .map(|(phrase, ips)| format!("{phrase} {}", names(ips)))
             .collect::<Vec<_>>()
             .join("; ")
     }
@@ -276,7 +276,7 @@ pub struct Lookups {
 }
 
 /// Formats a list of ingress ports. Multiple patch ports are collapsed into one item, since their
-/// names are long and one follower represents all the others.
+/// names are long.
 fn format_in_ports(ports: &BTreeSet<Arc<str>>) -> String {
     let (patches, mut others): (Vec<_>, Vec<_>) = ports
         .iter()

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Grace period for a new source row to be mirrored, in ms.
-const IN_FLIGHT_MS: i64 = 1_000;
+const MIRROR_GRACE_MS: i64 = 1_000;
 
 /// Compares each follower's rows against the source. If any follower has a static binding for a
 /// node address, all of them must have it.
@@ -33,8 +33,9 @@ pub fn check_mirrored_rows(
     statics: &[StaticRow],
     now: Now,
 ) -> Vec<Finding> {
-    let nodes = node_bindings(group, statics);
-    let members = GroupMembers::for_group(group, Arc::new(nodes.keys().copied().collect()));
+    let static_macs_by_ip = node_bindings(group, statics);
+    let members =
+        GroupMembers::for_group(group, Arc::new(static_macs_by_ip.keys().copied().collect()));
     // OKEP-6691 allows rows to be refreshed at any time, as long as they do not expire.
     let settings = Settings {
         cooldown_ms: Some(u64::MAX),
@@ -71,7 +72,7 @@ pub fn check_mirrored_rows(
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
             RowState::Stale => &mut problems.stale,
             // A wrong or missing row may be about to be mirrored.
-            _ if source_age_ms < IN_FLIGHT_MS => continue,
+            _ if source_age_ms < MIRROR_GRACE_MS => continue,
             RowState::Wrong => &mut problems.wrong,
             // The row is missing, but OVN still buffers the packets that wait for it.
             _ if source_age_ms < BUFFER_TIMEOUT_MS.cast_signed() => &mut problems.late,
@@ -81,7 +82,7 @@ pub fn check_mirrored_rows(
     }
 
     // Node addresses use static bindings instead of mirrored rows.
-    for (ip, macs) in &nodes {
+    for (ip, macs) in &static_macs_by_ip {
         let expected_mac = source_bindings
             .source_mac_and_timestamp(*ip)
             .map(|(mac, _)| mac)

@@ -46,7 +46,7 @@ use crate::{
     },
     openflow::Flow,
     steering::plan::{
-        BridgePlan, COOKIE, FALLBACK_COOKIE, ManagerSigns, RESOLVER_LEASE, ServiceScope,
+        BridgePlan, COOKIE, FALLBACK_COOKIE, ManagerBehaviours, RESOLVER_LEASE, ServiceScope,
         is_steering,
     },
 };
@@ -63,7 +63,7 @@ pub struct BridgeAudit {
     pub steered: bool,
     /// The ways in which the bridge deviates from OKEP-6691.
     pub findings: Vec<Finding>,
-    /// The lookup count and routers reached for each traced frame.
+    /// The resubmit count and routers reached for each traced frame.
     pub lookups: Vec<Lookups>,
 }
 
@@ -77,17 +77,17 @@ pub fn audit(
     lookups: Vec<Lookups>,
 ) -> BridgeAudit {
     let steered = is_steered(observed);
-    let needs_floods = needs_floods(observed);
+    let followers_need_flooding = needs_floods(observed);
 
     let mut findings = Vec::new();
     if steered {
         findings.extend(rules::check_flows(group, plan, observed));
         findings.extend(rules::check_flood_flags(group, observed));
-        if needs_floods {
+        if followers_need_flooding {
             findings.retain(|finding| !matches!(finding, Finding::FollowerFloods { .. }));
         }
         // The plan depends on which flows the bridge's manager, normally ovnkube-node, installs.
-        let adapted = plan.adapted_to(&ManagerSigns::from_flows(&observed.flows));
+        let adapted = plan.adapted_to(&ManagerBehaviours::from_flows(&observed.flows));
         findings.extend(rules::check_forwarding_entry(&adapted, observed));
     } else {
         findings.push(Finding::NotSteered);
@@ -100,9 +100,12 @@ pub fn audit(
     findings.extend(shadowed);
     if steered {
         let mut traces = lookups.clone();
-        if needs_floods {
+        if followers_need_flooding {
             // Multicast frames are then expected to reach the followers as well as the source.
-            traces.retain(|trace| !(trace.frame.is_multicast() && trace.source));
+            traces.retain(|trace| {
+                let reaches_source = trace.source;
+                !(trace.frame.is_multicast() && reaches_source)
+            });
         }
         let wrong_receivers = rules::check_receivers(&traces, &findings);
         findings.extend(wrong_receivers);
@@ -150,13 +153,13 @@ pub fn is_steered(observed: &Observed) -> bool {
         .any(|installed| is_steering(&installed.flow))
 }
 
-/// Whether setting no-flood would cut followers off if the steering flows were removed. This is the
-/// case when ovnkube-node relies on flooding to reach the routers and there are no fallback flows,
-/// as with `--no-lasting-flows`.
+/// Whether the followers' ports must keep flooding enabled. They must if ovnkube-node relies on
+/// flooding to reach the routers, and no fallback flows would take over from lost steering flows, as
+/// with `--no-lasting-flows`.
 #[doc(hidden)]
 #[must_use]
 pub fn needs_floods(observed: &Observed) -> bool {
-    ManagerSigns::from_flows(&observed.flows).relies_on_floods()
+    ManagerBehaviours::from_flows(&observed.flows).relies_on_floods()
         && observed
             .flows
             .iter()
@@ -177,7 +180,8 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let is_resolver_flow =
         |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
     let has_resolver = flows().any(is_resolver_flow);
-    // Flows that have this cookie and an ingress port are flood bypasses, not the lease.
+    // The flows that let a flooding router bypass the agent share this cookie, but they also match
+    // on an ingress port.
     let is_lease =
         |flow: &Flow| flow.cookie == RESOLVER_LEASE.cookie && flow.matches.in_port.is_none();
     if !has_resolver {
@@ -207,12 +211,12 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     }
 
     let build_probe = |(kind, message, ip, to)| {
-        let neighbour = NeighbourMessage {
+        let probe = NeighbourMessage {
             message,
             to,
             ..NeighbourMessage::answer(group, ip, PROBE_MAC)
         };
-        Some((kind, neighbour.to_frame().ok()?))
+        Some((kind, probe.to_frame().ok()?))
     };
     probes.into_iter().filter_map(build_probe).collect()
 }

@@ -32,9 +32,9 @@ pub struct PortNames {
     bridge: Arc<str>,
     names: BTreeMap<Arc<str>, BTreeMap<OfPort, Arc<str>>>,
     /// This bridge's patch ports.
-    pub(super) patches: BTreeSet<OfPort>,
+    pub(super) patch_ports: BTreeSet<OfPort>,
     /// This bridge's VLAN access ports. Frames from these ports appear untagged to flows.
-    pub(super) access: BTreeSet<Arc<str>>,
+    pub(super) vlan_access_ports: BTreeSet<Arc<str>>,
     /// Maps the remote end of each patch to the local end, by name.
     peers: BTreeMap<Arc<str>, Arc<str>>,
 }
@@ -62,7 +62,7 @@ impl PortNames {
                     None => {}
                 }
                 if is_audited_bridge && port.is_tagged {
-                    port_names.access.insert(Arc::clone(&port.name));
+                    port_names.vlan_access_ports.insert(Arc::clone(&port.name));
                 }
                 let interfaces = port.interfaces.iter();
                 for interface in interfaces.filter_map(|uuid| rows.interfaces.get(uuid)) {
@@ -71,7 +71,7 @@ impl PortNames {
                     };
                     names.insert(ofport, Arc::clone(&interface.name));
                     if is_audited_bridge && &*interface.kind == "patch" {
-                        port_names.patches.insert(ofport);
+                        port_names.patch_ports.insert(ofport);
                     }
                 }
             }

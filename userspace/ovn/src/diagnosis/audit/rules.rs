@@ -11,7 +11,7 @@ use crate::{
     model::topology::BridgeGroup,
     openflow::{Action, ExtraAction, Flow, FlowKey, Port, Protocol},
     steering::plan::{
-        BridgePlan, COOKIE, ManagerSigns, is_for_followers, is_service_priority,
+        BridgePlan, COOKIE, ManagerBehaviours, is_neighsteer_extension, is_service_priority,
         is_steered_by_others, is_steering,
     },
 };
@@ -47,11 +47,11 @@ pub(super) fn check_flows(
         .collect();
     let mut findings = Vec::new();
 
+    let has_foreign_steering = is_steered_by_others(&observed.flows);
     // OKEP-6691 does not require packet-ins, learnt flows, or flows that exist only to support
     // them.
-    let has_other_manager = is_steered_by_others(&observed.flows);
     let is_agent_only =
-        |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
+        |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_neighsteer_extension);
 
     // An earlier release used one `learn` flow per follower instead of the resolver flows.
     let mut resolver_flows = plan.flows.iter().filter(|flow| is_for_resolver(flow));
@@ -63,7 +63,7 @@ pub(super) fn check_flows(
     let is_earlier_release = !resolver_flows.any(|flow| installed.contains_key(&flow.key()))
         && (group.followers.is_empty() || installed.values().any(has_learn_action));
 
-    let adapted_plan = plan.adapted_to(&ManagerSigns::from_flows(&observed.flows));
+    let adapted_plan = plan.adapted_to(&ManagerBehaviours::from_flows(&observed.flows));
     for (planned, adapted) in plan.flows.iter().zip(&adapted_plan.flows) {
         // Other programs, and agents up to 0.2.0, do not adapt their flows to the manager.
         let legacy = without_clone(planned);
@@ -73,9 +73,9 @@ pub(super) fn check_flows(
         let wanted = if is_legacy { &legacy } else { adapted };
 
         let Some(actual) = installed.remove(&wanted.key()) else {
-            let may_lack_resolver = has_other_manager || is_earlier_release;
+            let may_lack_resolver = has_foreign_steering || is_earlier_release;
             let is_optional = (is_for_resolver(wanted) && may_lack_resolver)
-                || (has_other_manager && is_agent_only(wanted));
+                || (has_foreign_steering && is_agent_only(wanted));
             if !is_optional {
                 findings.push(Finding::MissingFlow {
                     flow: wanted.clone(),
@@ -98,8 +98,8 @@ pub(super) fn check_flows(
         }
     }
 
-    // A missing service flow is not reported here. The fan-out it should have shadowed is reported
-    // instead.
+    // Our service flows override the manager's flows that copy requests for a service address to
+    // every router. If one of ours is missing, the fan-out check reports the manager's flow.
     for wanted in plan.service_flows(&observed.flows).flows {
         if let Some(actual) = installed.remove(&wanted.key())
             && required_actions(actual) != required_actions(&wanted)
@@ -134,7 +134,7 @@ pub(super) fn check_flows(
 fn required_actions(flow: &Flow) -> Vec<Action> {
     flow.actions
         .iter()
-        .filter(|action| !is_for_followers(action))
+        .filter(|action| !is_neighsteer_extension(action))
         .cloned()
         .collect()
 }
@@ -143,7 +143,7 @@ fn required_actions(flow: &Flow) -> Vec<Action> {
 fn outputs_to_other_router(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> bool {
     flow.actions.iter().any(|action| match action {
         Action::Output(Port::Number(port)) => {
-            *port != group.source.ofport && observed.names.patches.contains(port)
+            *port != group.source.ofport && observed.names.patch_ports.contains(port)
         }
         _ => false,
     })
@@ -302,7 +302,7 @@ pub(super) fn check_shadowed_flows(
 
 /// Checks that each traced frame reaches the source and no other router. Mismatches already
 /// explained by `findings` are skipped.
-pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
+pub(super) fn check_receivers(traces: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
     let explains = |finding: &Finding, frame| match finding {
         Finding::MissingFlow { flow } => is_steering(flow),
         Finding::FanOut(fan_out) => fan_out.traffic.contains(&frame),
@@ -321,8 +321,9 @@ pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<
         | Finding::FdbElsewhere { .. } => true,
         _ => false,
     };
-    let reaches_only_source = |trace: &Lookups| trace.source && trace.routers <= 1;
-    lookups
+    let reaches_source = |trace: &Lookups| trace.source;
+    let reaches_only_source = |trace: &Lookups| reaches_source(trace) && trace.routers <= 1;
+    traces
         .iter()
         .filter(|trace| !trace.over_limit && !reaches_only_source(trace))
         .filter(|trace| {
@@ -332,8 +333,8 @@ pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<
         })
         .map(|trace| Finding::WrongReceivers {
             frame: trace.frame,
-            is_seen: trace.source,
-            followers: if trace.source {
+            is_seen: reaches_source(trace),
+            followers: if reaches_source(trace) {
                 trace.routers.saturating_sub(1)
             } else {
                 trace.routers

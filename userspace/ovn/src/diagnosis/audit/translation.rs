@@ -104,7 +104,7 @@ impl Translation {
             }
 
             // Bridges entered after the resubmit limit have no lookups, so indentation cannot be
-            // used to close their sections.
+            // used to close their sections. The next heading closes them instead.
             open_sections.pop_if(|last| last.indent.is_none() && parse_heading(trimmed).is_some());
             while let Some(OpenSection { indent, .. }) = open_sections.last()
                 && indent.is_some_and(|indent| column < indent)

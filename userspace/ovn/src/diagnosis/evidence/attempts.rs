@@ -1,8 +1,8 @@
 //! Decides which unanswered TCP SYNs and echo requests indicate that a host has gone silent.
 //!
 //! A firewall answers ARP while dropping traffic for certain ports or senders, and a switch may
-//! likewise answer ARP on behalf of a dead host. The only way to distinguish the two is to check
-//! whether the same port previously answered the same sender.
+//! likewise answer ARP on behalf of a dead host. The only way to distinguish a firewall from a dead
+//! host is to check whether the same port previously answered the same sender.
 //!
 //! Each such SYN or echo request is called an "attempt".
 
@@ -36,9 +36,11 @@ pub struct Attempts {
     pub first: Millis,
     /// The time of the last packet.
     pub last: Millis,
-    /// In `Destination::all`, whether any packet has been received from the address. In the result
-    /// of `Destinations::evidence`, whether the same sender was previously answered on the same TCP
-    /// port or by ping.
+    /// Whether the address has answered before.
+    ///
+    /// * In `Destination::all`: it has sent any packet to this node.
+    /// * In the unanswered entries from `Destinations::evidence`: it has answered the same sender
+    ///   on the same TCP port, or has answered that sender's pings.
     pub has_answered: bool,
     /// When the MAC that last answered went silent, or `None` if it is still active.
     pub silent_since: Option<Millis>,
@@ -129,16 +131,17 @@ impl Destinations {
 
     /// Whether any attempt made to `address` or through `mac` at or after `since` received a
     /// response.
-    pub(crate) fn has_answered(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
-        self.entries.iter().any(|Destination { all, .. }| {
-            let is_same_host = all.address == address || all.mac == mac;
+    pub(crate) fn has_answered_since(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
+        self.entries.iter().any(|entry| {
+            let all = &entry.all;
+            let involves_neighbour = all.address == address || all.mac == mac;
             let is_still_sending = all.has_answered && all.silent_since.is_none();
-            all.last >= since && is_same_host && (all.count == 0 || is_still_sending)
+            all.last >= since && involves_neighbour && (entry.is_answering() || is_still_sending)
         })
     }
 
     fn answering_destinations(&self) -> impl Iterator<Item = &Destination> {
-        self.entries.iter().filter(|entry| entry.all.count == 0)
+        self.entries.iter().filter(|entry| entry.is_answering())
     }
 
     /// Groups the currently answering destinations by the neighbour that sent or forwarded the
@@ -169,8 +172,8 @@ impl Destinations {
     /// twice: once for attempts that used to succeed ([`Attempts::has_answered`]), and once for all
     /// attempts.
     ///
-    /// An entry with a zero count proves that a MAC is alive, because the last attempt was answered
-    /// from the MAC it was sent to.
+    /// The result also has an entry with a count of 0 for each address whose last attempt was
+    /// answered from the MAC it was sent to. Such an entry proves that the MAC is alive.
     #[must_use]
     pub fn evidence(
         &self,
@@ -184,18 +187,18 @@ impl Destinations {
             .filter(|entry| entry.answered_by == Some(entry.all.mac))
             .map(|entry| entry.all)
             .collect();
-        for entry in self.entries.iter().filter(|entry| entry.all.count > 0) {
+        for entry in self.entries.iter().filter(|entry| !entry.is_answering()) {
             let address = entry.all.address;
             let role = gateway.role(address);
             let ignored = self.ignored.get(&address);
-            let previously_answered = self.without_ignored(
-                entry.expected_attempts(),
-                ignored.map(Destination::expected_attempts),
+            let previously_working = self.without_ignored(
+                entry.previously_working_attempts(),
+                ignored.map(Destination::previously_working_attempts),
             );
             let all = self.without_ignored(entry.all, ignored.map(|ignored| ignored.all));
 
-            // Other attempts only count if ARP or NDP for the address may be failing too. For a
-            // remote address, the requests for its next hop are checked later.
+            // Attempts that never succeeded before only count if ARP or NDP for the address may be
+            // failing too. For a remote address, the requests for its next hop are checked later.
             let may_be_unresolved = role == Role::Remote
                 || (!gateway.is_service(address)
                     && requests.is_some_and(|requests| requests.is_unanswered(address, now)));
@@ -213,7 +216,7 @@ impl Destinations {
                 matches!(role, Role::Remote | Role::NextHop)
                     && answer.is_some_and(|answer| answer.last.since(attempts.first) > IN_FLIGHT_MS)
             };
-            let candidates = previously_answered.into_iter().chain(unresolved);
+            let candidates = previously_working.into_iter().chain(unresolved);
             evidence.extend(candidates.filter(|attempts| !is_forwarding(attempts)));
         }
         evidence
@@ -241,8 +244,13 @@ impl Destinations {
 }
 
 impl Destination {
+    /// Whether the last attempt was answered.
+    const fn is_answering(&self) -> bool {
+        self.all.count == 0
+    }
+
     /// The unanswered attempts of a kind that this address has answered before.
-    const fn expected_attempts(&self) -> Attempts {
+    const fn previously_working_attempts(&self) -> Attempts {
         let (count, first, last) = self.expected;
         Attempts {
             count,

@@ -21,7 +21,8 @@ pub struct Claim {
     last_counts: [u64; 3],
     /// The increase in the current reading, as `[requests, replies, announcements]`.
     pub(super) new_frames: [u64; 3],
-    /// The last frame time from the most recent reading that included an announcement.
+    /// Roughly when this MAC last sent an announcement. This is the time of its last frame of any
+    /// kind in the reading that counted the announcement.
     pub(super) announced_at: Option<Millis>,
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(super) was_sent_on_uplink: bool,
@@ -64,11 +65,16 @@ impl Claim {
 
     /// The claimed IP address and its VLAN.
     pub(super) const fn claimed(&self) -> VlanAddress {
-        self.total.place
+        self.total.claimed_address()
     }
 
     pub(crate) fn is_recent(&self, now: Millis) -> bool {
         now.since(self.last) < RECENT_MS
+    }
+
+    /// Whether the node received this claim. Only incoming frames have a port.
+    pub(super) const fn is_incoming(&self) -> bool {
+        self.total.port.is_some()
     }
 
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.

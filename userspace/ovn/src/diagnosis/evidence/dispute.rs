@@ -11,7 +11,7 @@ use super::{Claim, reply_balance::REPLY_TIMEOUT_MS};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
 /// How long after the last conflicting frame a dispute is considered quiet, in ms.
-pub(super) const SETTLED_MS: u64 = 12_000;
+pub(super) const QUIET_AFTER_MS: u64 = 12_000;
 
 /// How a dispute was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,14 +39,14 @@ pub(crate) struct Dispute {
     pub(crate) kind: DisputeKind,
     pub(crate) macs: BTreeSet<Mac>,
     pub(crate) changes: RecentChanges,
-    /// The last reading with a conflicting frame.
+    /// When the eBPF counters last showed a conflicting frame.
     pub(super) at: Millis,
     pub(super) is_repaired: bool,
 }
 
 impl Dispute {
     pub(crate) const fn is_quiet(&self, now: Millis) -> bool {
-        now.since(self.at) >= SETTLED_MS
+        now.since(self.at) >= QUIET_AFTER_MS
     }
 
     /// Whether the dispute stays open after going quiet, until it is repaired or expires.
@@ -62,7 +62,7 @@ impl Dispute {
     /// Checks whether the frames seen since a broadcast request show that the conflict is fixed.
     /// Sets `is_repaired` if so. Returns `false` if it is too early to check, because replies may
     /// still be in flight.
-    pub(super) fn check_repair(
+    pub(super) fn try_check_repair(
         &mut self,
         claims: &[Claim],
         request: BroadcastWindow,

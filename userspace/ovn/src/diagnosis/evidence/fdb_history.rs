@@ -30,8 +30,25 @@ pub struct FdbSnapshot {
 }
 
 impl FdbSnapshot {
+    /// Describes a table that can hold `capacity` entries.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(
+        entries: u64,
+        capacity: u64,
+        ports: Option<BTreeMap<FdbKey, Arc<str>>>,
+    ) -> Self {
+        Self {
+            entries,
+            most: capacity,
+            ports,
+        }
+    }
+
     /// The maximum number of entries.
-    pub(crate) const fn capacity(&self) -> u64 {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn capacity(&self) -> u64 {
         self.most
     }
 }
@@ -65,26 +82,26 @@ struct Moves {
     ports: BTreeSet<Arc<str>>,
     /// The number of FDB reads that showed a move.
     reads: usize,
-    last: Millis,
+    last_move: Millis,
     /// When the eBPF programs last saw the MAC on two ports.
-    last_at_two_ports: Millis,
+    seen_on_two_ports_at: Millis,
 }
 
 impl FdbHistory {
     /// Stores a new FDB snapshot and updates the sets of moving and missing MACs.
     pub fn update(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
-            .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
+            .retain(|_, moves| now.since(moves.last_move) <= MOVE_TIMEOUT_MS);
         // Because of flow caching, Open vSwitch rarely or never updates the entry for a host that
         // sends on two ports, so use the eBPF data as well.
-        for (key, ports, seen_at_both) in neighbors.macs_on_two_ports(now).take(MAX_TRACKED) {
+        for (key, ports, seen_at) in neighbors.macs_on_two_ports(now).take(MAX_TRACKED) {
             // Record each move only once, even if several reads observe it.
             let tracked = self.moving.get(&key);
-            if tracked.is_none_or(|moves| seen_at_both > moves.last_at_two_ports) {
+            if tracked.is_none_or(|moves| seen_at > moves.seen_on_two_ports_at) {
                 self.record_move(key, ports, now);
             }
             if let Some(moves) = self.moving.get_mut(&key) {
-                moves.last_at_two_ports = seen_at_both;
+                moves.seen_on_two_ports_at = seen_at;
             }
         }
 
@@ -138,10 +155,10 @@ impl FdbHistory {
         if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
             let moves = self.moving.entry(key).or_default();
             moves.ports.extend(ports.map(Arc::clone));
-            if moves.last != now {
+            if moves.last_move != now {
                 moves.reads += 1;
             }
-            moves.last = now;
+            moves.last_move = now;
         }
     }
 
@@ -159,7 +176,7 @@ impl FdbHistory {
     }
 
     /// The latest snapshot. Its `ports` come from the last full listing, which may be older.
-    pub(crate) const fn last(&self) -> &FdbSnapshot {
+    pub(crate) const fn latest_snapshot(&self) -> &FdbSnapshot {
         &self.last
     }
 
@@ -218,74 +235,72 @@ mod tests {
 
     use crate::diagnosis::evidence::{SenderCounts, VlanAddress};
 
+    const FRAMES_PER_READING: u64 = 1;
     const MAC_A: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
     const MAC_B: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));
 
     /// Builds a snapshot with `MAC_A` on `port`, or without a listing if `port` is `None`.
     fn snapshot(port: Option<&str>) -> FdbSnapshot {
-        FdbSnapshot {
-            entries: 1,
-            most: 8192,
-            ports: port.map(|port| [(MAC_A, port.into())].into()),
-        }
+        FdbSnapshot::new(1, 8192, port.map(|port| [(MAC_A, port.into())].into()))
     }
 
     #[test]
     fn mac_is_reported_only_after_repeated_moves() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         // Reads the FDB with `MAC_A` on `port`, and returns each flapping MAC with its port count.
-        let flapping_after = |table: &mut FdbHistory, port, second: u64| {
-            table.update(
+        let flapping_after = |history: &mut FdbHistory, port, second: u64| {
+            history.update(
                 snapshot(Some(port)),
                 &NeighborTable::default(),
                 Millis(second * 1_000),
             );
-            table
+            history
                 .flapping_macs()
                 .map(|(key, ports)| (key, ports.len()))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(flapping_after(&mut table, "eth1", 0), []);
+        assert_eq!(flapping_after(&mut history, "eth1", 0), []);
         // A virtual machine migrates, or a bond fails over.
         for second in [2, 4, 6, 8] {
-            assert_eq!(flapping_after(&mut table, "veth2", second), []);
+            assert_eq!(flapping_after(&mut history, "veth2", second), []);
         }
-        assert_eq!(flapping_after(&mut table, "eth1", 20), []);
-        assert_eq!(flapping_after(&mut table, "veth2", 22), []);
-        assert_eq!(flapping_after(&mut table, "eth1", 24), [(MAC_A, 2)]);
-        assert_eq!(flapping_after(&mut table, "eth1", 37), []);
+        assert_eq!(flapping_after(&mut history, "eth1", 20), []);
+        assert_eq!(flapping_after(&mut history, "veth2", 22), []);
+        assert_eq!(flapping_after(&mut history, "eth1", 24), [(MAC_A, 2)]);
+        assert_eq!(flapping_after(&mut history, "eth1", 37), []);
     }
 
     /// Builds a neighbour table from `(MAC, port, last seen in seconds)` tuples.
     fn neighbor_table(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
         let mut neighbors = NeighborTable::default();
+        let one_reply = [0, 1, 0];
         let senders = hosts
             .iter()
             .map(|((vlan, mac), port, second)| SenderCounts {
-                place: VlanAddress {
-                    vlan: *vlan,
-                    address: [172, 18, 0, mac.0[5]].into(),
-                },
-                mac: *mac,
-                is_proxied: false,
                 port: Some((*port).into()),
-                frames: [0, 1, 0],
+                frames: one_reply,
                 first: Millis(second * 1_000),
                 last: Millis(second * 1_000),
-                last_answer: None,
+                ..SenderCounts::new(
+                    VlanAddress {
+                        vlan: *vlan,
+                        address: [172, 18, 0, mac.0[5]].into(),
+                    },
+                    *mac,
+                )
             });
-        neighbors.update(senders, 1, Millis(0));
+        neighbors.update(senders, FRAMES_PER_READING, Millis(0));
         neighbors
     }
 
     #[test]
     fn flapping_is_detected_even_if_fdb_is_unchanged() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         // Takes the times of the last frame on each port and of the FDB read, in seconds.
         let mut is_flapping = |at_eth1, at_veth2, second: u64| {
             let neighbors = neighbor_table(&[(MAC_A, "eth1", at_eth1), (MAC_A, "veth2", at_veth2)]);
-            table.update(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
-            table.flapping_macs().count() > 0
+            history.update(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
+            history.flapping_macs().count() > 0
         };
         // A virtual machine migrates.
         for second in [2, 4, 6, 8] {
@@ -299,38 +314,38 @@ mod tests {
 
     #[test]
     fn consecutive_moves_by_different_hosts_are_not_flapping() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         for second in [2, 4, 6, 8, 10] {
             let mut hosts = vec![(MAC_A, "eth1", 1), (MAC_A, "veth2", second)];
             if second > 5 {
                 hosts.extend([(MAC_B, "eth1", 5), (MAC_B, "veth2", second)]);
             }
-            table.update(
+            history.update(
                 snapshot(Some("eth1")),
                 &neighbor_table(&hosts),
                 Millis(second * 1_000),
             );
-            assert_eq!(table.flapping_macs().count(), 0);
+            assert_eq!(history.flapping_macs().count(), 0);
         }
     }
 
     #[test]
     fn single_move_is_not_flapping_when_fdb_read_is_delayed() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         for ms in [3_900, 4_050, 6_050] {
             let neighbors = neighbor_table(&[(MAC_A, "eth1", 3), (MAC_A, "veth2", ms / 1_000)]);
-            table.update(snapshot(Some("eth1")), &neighbors, Millis(ms));
-            assert_eq!(table.flapping_macs().count(), 0, "{ms}");
+            history.update(snapshot(Some("eth1")), &neighbors, Millis(ms));
+            assert_eq!(history.flapping_macs().count(), 0, "{ms}");
         }
     }
 
     #[test]
     fn frame_just_after_listing_is_not_reported_as_unlearnt() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         let mut not_learnt = |port, last_frame_s: u64, now: u64| {
             let neighbors = neighbor_table(&[(MAC_B, "eth1", last_frame_s)]);
-            table.update(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
-            table.not_learnt().count()
+            history.update(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
+            history.not_learnt().count()
         };
         // The table was flushed, and the host sends a frame between the FDB listing and the eBPF
         // reading.
@@ -343,36 +358,36 @@ mod tests {
         let request_and_reply = [1, 1, 0];
         let announcement = [0, 0, 1];
         for (frames, missing) in [(request_and_reply, 0), (announcement, 1)] {
-            let mut table = FdbHistory::default();
+            let mut history = FdbHistory::default();
             for now in [2_000, 4_000, 6_000].map(Millis) {
                 let sender = SenderCounts {
-                    place: VlanAddress {
-                        vlan: 0,
-                        address: "fd00::2".parse().unwrap(),
-                    },
-                    mac: MAC_B.1,
-                    is_proxied: false,
                     port: Some("eth1".into()),
                     frames,
                     first: now,
                     last: now,
-                    last_answer: None,
+                    ..SenderCounts::new(
+                        VlanAddress {
+                            vlan: 0,
+                            address: "fd00::2".parse().unwrap(),
+                        },
+                        MAC_B.1,
+                    )
                 };
                 let mut neighbors = NeighborTable::default();
-                neighbors.update([sender], 1, now);
-                table.update(snapshot(Some("eth1")), &neighbors, now);
+                neighbors.update([sender], FRAMES_PER_READING, now);
+                history.update(snapshot(Some("eth1")), &neighbors, now);
             }
-            assert_eq!(table.not_learnt().count(), missing, "{frames:?}");
+            assert_eq!(history.not_learnt().count(), missing, "{frames:?}");
         }
     }
 
     #[test]
     fn active_host_missing_from_fdb_is_reported() {
-        let mut table = FdbHistory::default();
+        let mut history = FdbHistory::default();
         let mut not_learnt = |port, last_frame_s: u64, now: u64| {
             let neighbors = neighbor_table(&[MAC_A, MAC_B].map(|key| (key, "eth1", last_frame_s)));
-            table.update(snapshot(port), &neighbors, Millis(now * 1_000));
-            table.not_learnt().collect::<Vec<_>>()
+            history.update(snapshot(port), &neighbors, Millis(now * 1_000));
+            history.not_learnt().collect::<Vec<_>>()
         };
         assert_eq!(not_learnt(Some("eth1"), 1, 2), []);
         // The host has been silent since it went missing, so the table may just have been flushed.

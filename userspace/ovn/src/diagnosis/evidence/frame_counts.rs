@@ -35,6 +35,41 @@ pub struct SenderCounts {
     pub last_answer: Option<Millis>,
 }
 
+impl SenderCounts {
+    /// Creates zeroed counters for a MAC that claims an address.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(claimed_address: VlanAddress, mac: Mac) -> Self {
+        Self {
+            place: claimed_address,
+            mac,
+            is_proxied: false,
+            port: None,
+            frames: [0; 3],
+            first: Millis(0),
+            last: Millis(0),
+            last_answer: None,
+        }
+    }
+
+    /// The VLAN and IP address that the MAC claims.
+    pub(crate) const fn claimed_address(&self) -> VlanAddress {
+        self.place
+    }
+
+    /// Attributes the frames to another address.
+    pub(crate) const fn with_claimed_address(mut self, address: VlanAddress) -> Self {
+        self.place = address;
+        self
+    }
+
+    /// Moves the claimed address to another VLAN.
+    #[cfg(test)]
+    pub(crate) const fn set_vlan(&mut self, vlan: u16) {
+        self.place.vlan = vlan;
+    }
+}
+
 /// The eBPF program's running count of outgoing ARP requests or NS for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestCounts {

@@ -36,6 +36,24 @@ pub struct ArpResponder {
 }
 
 impl HostInterfaces {
+    /// Returns the addresses and MACs that these interfaces have claimed in outgoing frames.
+    fn outgoing_claims(
+        &self,
+        group: &BridgeGroup,
+        reading: &[InterfaceSenders],
+    ) -> BTreeSet<(VlanAddress, Mac)> {
+        let is_bridge_mac =
+            |mac: Mac| mac == group.bridge_mac || Some(mac) == group.mismatched_host_mac();
+        reading
+            .iter()
+            .filter(|(name, _)| group.counted_interfaces().any(|counted| counted == name))
+            .flat_map(|(_, senders)| senders)
+            .filter(|sender| !is_incoming(sender))
+            .filter(|sender| self.macs.contains_key(&sender.mac) && !is_bridge_mac(sender.mac))
+            .map(|sender| (sender.claimed_address(), sender.mac))
+            .collect()
+    }
+
     /// Whether a VLAN interface intercepts these frames before they reach the kernel datapath. The
     /// routers' VLAN is exempt, because its frames are needed to diagnose why the routers are not
     /// learning.
@@ -47,7 +65,7 @@ impl HostInterfaces {
     }
 }
 
-/// Filters each reading down to the senders that are relevant to a bridge.
+/// Filters each reading of the eBPF maps down to the senders that are relevant to a bridge.
 #[derive(Clone, Debug, Default)]
 pub struct HostTraffic {
     /// Incoming frame counts per sender on the host's VLANs, as of the last reading. Bounded by the
@@ -74,31 +92,19 @@ impl HostTraffic {
         host: &HostInterfaces,
         reading: &mut [InterfaceSenders],
     ) -> BTreeMap<Arc<str>, u64> {
-        let is_bridge_mac = |mac: Mac| mac == group.bridge_mac || Some(mac) == group.other_mac;
-        // A sender without a port is outgoing. `place` is the VLAN and IP address that it claims.
-        let is_from_host = |sender: &&SenderCounts| {
-            sender.port.is_none()
-                && host.macs.contains_key(&sender.mac)
-                && !is_bridge_mac(sender.mac)
-        };
-        let sent = reading
-            .iter()
-            .filter(|(name, _)| group.counted_interfaces().any(|own| own == name))
-            .flat_map(|(_, senders)| senders)
-            .filter(is_from_host);
         // A switch may reflect these frames, so they are removed below regardless of direction.
-        let sent: BTreeSet<_> = sent.map(|sender| (sender.place, sender.mac)).collect();
+        let host_claims = host.outgoing_claims(group, reading);
 
         let previous = std::mem::take(&mut self.last_counts);
         let mut new_frames = BTreeMap::new();
         for (interface, senders) in reading {
             let intercepted = senders.extract_if(.., |sender| {
-                host.intercepts(group, interface, sender.place.vlan)
+                host.intercepts(group, interface, sender.claimed_address().vlan)
             });
-            for sender in intercepted.filter(|sender| sender.port.is_some()) {
+            for sender in intercepted.filter(is_incoming) {
                 let key = SenderKey {
                     interface: Arc::clone(interface),
-                    address: sender.place,
+                    address: sender.claimed_address(),
                     mac: sender.mac,
                     is_proxied: sender.is_proxied,
                 };
@@ -109,10 +115,15 @@ impl HostTraffic {
                     total - before.unwrap_or(&0);
                 self.last_counts.insert(key, total);
             }
-            senders.retain(|sender| !sent.contains(&(sender.place, sender.mac)));
+            senders.retain(|sender| !host_claims.contains(&(sender.claimed_address(), sender.mac)));
         }
         new_frames
     }
+}
+
+const fn is_incoming(sender: &SenderCounts) -> bool {
+    // Outgoing frames have no ingress port.
+    sender.port.is_some()
 }
 
 #[cfg(test)]
@@ -131,18 +142,20 @@ mod tests {
     }
 
     fn incoming(vlan: u16, mac: Mac, requests: u64) -> SenderCounts {
+        let replies = 0;
+        let announcements = 0;
         SenderCounts {
-            place: VlanAddress {
-                vlan,
-                address: "fe80::42:acff:fe12:3".parse().unwrap(),
-            },
-            mac,
-            is_proxied: false,
             port: Some("bond0".into()),
-            frames: [requests, 0, 0],
+            frames: [requests, replies, announcements],
             first: Millis(0),
             last: Millis(0),
-            last_answer: None,
+            ..SenderCounts::new(
+                VlanAddress {
+                    vlan,
+                    address: "fe80::42:acff:fe12:3".parse().unwrap(),
+                },
+                mac,
+            )
         }
     }
 
@@ -171,6 +184,7 @@ mod tests {
     #[test]
     fn host_vlan_frames_only_reach_userspace_datapath() {
         let mut traffic = HostTraffic::default();
+        // The counter rises from 5 to 8, and then restarts and reaches 2.
         for (requests, new_frames) in [(5, 5), (8, 3), (2, 2)] {
             let senders = [200, 300].map(|vlan| incoming(vlan, PEER, requests));
             assert_eq!(
@@ -183,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn filter_drops_bond_member_but_keeps_pod_and_second_nic() {
+    fn host_mac_is_filtered_only_if_it_also_sent_on_uplink() {
         let remaining = |senders: &[_]| {
             let (kept, _) = run_filter(&mut HostTraffic::default(), "system", senders);
             kept.len()

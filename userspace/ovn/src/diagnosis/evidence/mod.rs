@@ -29,7 +29,7 @@ pub(super) use self::{
     dispute::{Dispute, DisputeKind, RecentChanges},
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
-    request_table::{RETRY_MS, RequestHistory, Series},
+    request_table::{RETRY_MS, RequestHistory, RequestSeries},
     router_bindings::BindingIndex,
 };
 pub use self::{
@@ -39,7 +39,7 @@ pub use self::{
     fdb_history::{FdbHistory, FdbSnapshot},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
     host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
-    neighbor_table::{NeighborTable, Rate},
+    neighbor_table::{FrameRate, NeighborTable},
     neighbour::Neighbour,
     own_addresses::OwnAddresses,
     reply_balance::ProbeReplies,
@@ -47,4 +47,4 @@ pub use self::{
     router_bindings::{BindingTable, Bindings},
     uplink_counts::{InterfaceSenders, UplinkCounts},
 };
-pub(super) use crate::model::gateway::known_macs::are_forwarders;
+pub(super) use crate::model::gateway::known_macs::share_load_balancing_group;

@@ -20,18 +20,18 @@ use crate::{base::time::Millis, ids::Mac};
 /// Maximum number of neighbours. When it is exceeded, the shortest-lived ones are evicted.
 pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
 /// Two frames from one MAC within this many ms are considered simultaneous. The window spans at
-/// most two FDB reads, so a single move is counted at most twice.
+/// most two FDB reads, so at most two of them see a host on both ports after it has moved once.
 const SIMULTANEOUS_MS: u64 = 4_000;
 /// How many VLANs are searched for an address.
 const MAX_SEARCHED_VLANS: usize = 64;
 
 /// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rate {
+pub struct FrameRate {
     /// ARP and NDP frames per second.
     pub frames: u64,
     /// The busiest MAC and its rate in frames per second.
-    pub most: Option<(Mac, u64)>,
+    pub busiest_sender: Option<(Mac, u64)>,
 }
 
 /// The neighbours on one bridge's external network. The table stays bounded regardless of what
@@ -41,7 +41,7 @@ pub struct NeighborTable {
     neighbours: BTreeMap<VlanAddress, Neighbour>,
     requests: OpenRequests,
     read_at: Option<Millis>,
-    rate: Rate,
+    rate: FrameRate,
     /// The estimated number of solicited replies per second at the last reading.
     solicited_rate: u64,
     /// The previous two values of `solicited_rate`, newest first.
@@ -79,7 +79,7 @@ impl NeighborTable {
             if previous_reading.is_some_and(|read_at| sender.last < read_at) {
                 continue;
             }
-            let key = sender.place;
+            let key = sender.claimed_address();
             self.vlans.insert(key.vlan);
             let neighbour = self.neighbours.entry(key).or_default();
             let [requests, replies, announcements] =
@@ -101,7 +101,7 @@ impl NeighborTable {
         for key in active {
             if let Some(neighbour) = self.neighbours.get_mut(&key) {
                 // Every unconfigured host sends from the unspecified address, so that is not a
-                // dispute. Without a previous reading, `detect_changes` opens none.
+                // dispute. Treat it like a first reading, in which no dispute is ever opened.
                 let previous_reading = if key.address.is_unspecified() {
                     None
                 } else {
@@ -114,13 +114,16 @@ impl NeighborTable {
 
         // Rounds to the nearest whole rate. The first reading has no interval, and gives 0.
         let per_second = |frames: u64| {
-            let ms = previous_reading.map_or(u64::MAX, |read_at| now.since(read_at).max(1));
+            let Some(read_at) = previous_reading else {
+                return 0;
+            };
+            let ms = now.since(read_at).max(1);
             frames.saturating_mul(1_000).saturating_add(ms / 2) / ms
         };
         let busiest = frames_by_mac.into_iter().max_by_key(|(_, frames)| *frames);
-        self.rate = Rate {
+        self.rate = FrameRate {
             frames: per_second(frames),
-            most: busiest.map(|(mac, frames)| (mac, per_second(frames))),
+            busiest_sender: busiest.map(|(mac, frames)| (mac, per_second(frames))),
         };
         self.previous_solicited_rates = [self.solicited_rate, self.previous_solicited_rates[0]];
         self.solicited_rate = per_second(requests_out.min(replies_in));
@@ -132,22 +135,21 @@ impl NeighborTable {
         self.read_at
     }
 
-    /// Records that a broadcast ARP request or multicast NS for an address was sent between `after`
-    /// and `before`.
+    /// Records that a broadcast ARP request or multicast NS for an address was sent between `start`
+    /// and `end`.
     #[doc(hidden)]
-    pub fn note_broadcast(&mut self, key: VlanAddress, after: Millis, before: Millis) {
+    pub fn note_broadcast(&mut self, key: VlanAddress, start: Millis, end: Millis) {
         if let Some(neighbour) = self.neighbours.get_mut(&key) {
-            neighbour.note_broadcast(after, before);
+            neighbour.note_broadcast(start, end);
         }
     }
 
-    /// Closes disputes where at most one host replied to a broadcast request. `host` is the
-    /// kernel's neighbour table.
+    /// Closes disputes where at most one host replied to a broadcast request.
     #[doc(hidden)]
     pub fn close_repaired_disputes(
         &mut self,
         bindings: Option<Bindings<'_>>,
-        host: &BTreeMap<IpAddr, Mac>,
+        kernel_neighbours: &BTreeMap<IpAddr, Mac>,
         now: Millis,
     ) {
         let rows = LazyCell::new(|| bindings.map(Bindings::index));
@@ -158,14 +160,16 @@ impl NeighborTable {
                 .as_ref()
                 .is_none_or(|rows| !rows.macs(address).is_empty());
             // If the kernel has an entry, the last request may have been its unicast probe, which
-            // proves nothing. `host` omits stale entries, but they reappear once probed.
-            let is_in_host_table = host.contains_key(&address);
-            let request = if is_in_host_table {
+            // proves nothing. `kernel_neighbours` omits stale entries, but includes them again
+            // once the kernel probes them.
+            let is_in_kernel_table = kernel_neighbours.contains_key(&address);
+            let request = if is_in_kernel_table {
                 None
             } else {
                 self.requests.last_sent(*key)
             };
-            neighbour.check_repair(may_have_row || is_in_host_table, request, now);
+            let node_may_know_mac = may_have_row || is_in_kernel_table;
+            neighbour.check_repair(node_may_know_mac, request, now);
         }
     }
 
@@ -213,7 +217,7 @@ impl NeighborTable {
         self.neighbours
             .values()
             .flat_map(|neighbour| &neighbour.claims)
-            .filter(move |claim| !claim.is_proxied && claim.port.is_some() && claim.is_recent(now))
+            .filter(move |claim| !claim.is_proxied && claim.is_incoming() && claim.is_recent(now))
             .map(|claim| ((claim.claimed().vlan, claim.mac), claim.last))
     }
 
@@ -225,7 +229,7 @@ impl NeighborTable {
             .neighbours
             .values()
             .flat_map(|neighbour| &neighbour.claims)
-            .filter(|claim| !claim.is_proxied && claim.port.is_some());
+            .filter(|claim| !claim.is_proxied && claim.is_incoming());
         received.filter_map(move |claim| {
             let last = if claim.claimed().address.is_ipv4() {
                 claim.last
@@ -262,7 +266,8 @@ impl NeighborTable {
 
     /// The rate of incoming ARP and NDP frames at the last reading.
     #[must_use]
-    pub const fn rate(&self) -> Rate {
+    #[doc(hidden)]
+    pub const fn frame_rate(&self) -> FrameRate {
         self.rate
     }
 
@@ -291,7 +296,7 @@ impl NeighborTable {
                 neighbour
                     .claims
                     .iter()
-                    .any(|claim| claim.port.is_some() && claim.is_recent(now))
+                    .any(|claim| claim.is_incoming() && claim.is_recent(now))
             })
         };
         self.vlans

@@ -12,10 +12,11 @@ use std::{
 };
 
 use super::{
-    Claim, SenderCounts, are_forwarders,
+    Claim, SenderCounts,
     claim::RECENT_MS,
-    dispute::{BroadcastWindow, Dispute, DisputeKind, RecentChanges, SETTLED_MS},
+    dispute::{BroadcastWindow, Dispute, DisputeKind, QUIET_AFTER_MS, RecentChanges},
     reply_balance::ReplyPattern,
+    share_load_balancing_group,
 };
 use crate::{base::time::Millis, ids::Mac};
 
@@ -31,6 +32,8 @@ const DISPUTE_CHANGES: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
 /// If both MACs stay active, an address is disputed after this many changes within [`RECENT_MS`].
 const OVERLAPPING_CHANGES: usize = 3;
+/// An address only counts as flapping if its MAC has changed in at least this many readings.
+const MIN_FLAPPING_READINGS: usize = OVERLAPPING_CHANGES;
 /// A frame sent on the uplink is treated as a forwarded copy if the same MAC was received on
 /// another port within this many ms.
 const FORWARDED_MS: u64 = 2_000;
@@ -63,7 +66,7 @@ pub struct Neighbour {
     /// The last MAC to reply. This can differ from `last_announcer` on a multi-port host, such as a
     /// `balance-alb` bond.
     last_replier: Option<Mac>,
-    /// The MAC that either field above last changed to, and the time of that reading.
+    /// The new MAC and the time of the reading, for the latest change of announcer or replier.
     last_move: Option<(Mac, Millis)>,
     /// When the MAC changed during the last [`DISPUTE_MS`]. A reading that reveals a duplicate
     /// address adds at least one entry.
@@ -137,8 +140,8 @@ impl Neighbour {
     }
 
     /// Checks whether the dispute has been repaired. `is_resolved` indicates that the host or a
-    /// router has a MAC for the address. If none did at the last reading, `last_request` cannot
-    /// have been a unicast probe.
+    /// router has a MAC for the address. If none did at the last reading, any request sent since
+    /// then must have been a broadcast.
     pub(super) fn check_repair(
         &mut self,
         is_resolved: bool,
@@ -156,14 +159,14 @@ impl Neighbour {
         }
         if let Some(dispute) = &mut self.dispute
             && let Some(request) = self.broadcast
-            && dispute.check_repair(&self.claims, request, now)
+            && dispute.try_check_repair(&self.claims, request, now)
         {
             self.broadcast = None;
         }
     }
 
-    /// Opens or extends the dispute. `is_conclusive` is false if the reading merely shows another
-    /// MAC change.
+    /// Opens or extends the dispute. `is_conclusive` means that the evidence is enough to open a
+    /// new one: there were duplicate replies or frequent MAC changes.
     fn open_or_extend_dispute(&mut self, is_conclusive: bool, now: Millis) {
         let previous = self.dispute.take().filter(|previous| previous.is_open(now));
         let is_flapping = |macs: &BTreeSet<Mac>| {
@@ -172,11 +175,11 @@ impl Neighbour {
                     .announced_at
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
-            // Concurrent senders cause several MAC changes per reading, but so can a single long
-            // reading.
-            let readings = self.mac_changes.iter().collect::<BTreeSet<_>>().len();
-            readings >= OVERLAPPING_CHANGES
-                && readings + 1 >= self.mac_changes.len()
+            // A flapping address changes its MAC once per reading, whereas concurrent senders cause
+            // several changes. Allow one extra change, because a long reading may contain two.
+            let readings_with_changes = self.mac_changes.iter().collect::<BTreeSet<_>>().len();
+            readings_with_changes >= MIN_FLAPPING_READINGS
+                && self.mac_changes.len() <= readings_with_changes + 1
                 && macs.is_subset(&announcers)
         };
         let new_dispute = |kind, macs| Dispute {
@@ -208,26 +211,28 @@ impl Neighbour {
         self.dispute = Some(Box::new(dispute));
     }
 
-    /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not
+    /// The MACs that have claimed the address within `DISPUTE_MS + QUIET_AFTER_MS`, even if it is not
     /// disputed.
     fn rival_macs(&self, now: Millis) -> BTreeSet<Mac> {
-        self.macs_where(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
+        self.macs_where(|claim| now.since(claim.last) <= DISPUTE_MS + QUIET_AFTER_MS)
     }
 
     /// The MACs whose last reply is less than `RECENT_MS` older than the last duplicate reply.
     fn duplicate_repliers(&self) -> BTreeSet<Mac> {
-        let last = self
+        let newest_reply = self
             .claims
             .iter()
             .map(|claim| claim.last_answer)
             .max()
-            .flatten()
-            .min(self.duplicate_at)
-            .unwrap_or_default();
+            .flatten();
+        let last_duplicate = match (newest_reply, self.duplicate_at) {
+            (Some(replied_at), Some(read_at)) => replied_at.min(read_at),
+            _ => Millis::default(),
+        };
         self.macs_where(|claim| {
             claim
                 .last_answer
-                .is_some_and(|at| last.since(at) < RECENT_MS)
+                .is_some_and(|at| last_duplicate.since(at) < RECENT_MS)
         })
     }
 
@@ -264,9 +269,8 @@ impl Neighbour {
                 replier.last_answer.is_some_and(|reply| claim.first < reply)
                     && claim.last > replier.first
             };
-            // A lone requester must overlap with the replier. If it appeared after the last reply
-            // it may have taken over the address, and if it went silent before the first it may
-            // have lost it.
+            // A single requester must have been active at the same time as the replier. Otherwise,
+            // the address may simply have moved from one of them to the other.
             if requesters.len() > 1 || !self.macs_where(overlaps_replier).is_disjoint(&requesters) {
                 macs.extend(requesters.into_iter().chain([replier.mac]));
             }
@@ -289,7 +293,8 @@ impl Neighbour {
             return BTreeSet::new();
         };
         let mut macs = self.macs_where(|claim| {
-            holder.last.since(claim.last) < SIMULTANEOUS_MS || are_forwarders(holder.mac, claim.mac)
+            holder.last.since(claim.last) < SIMULTANEOUS_MS
+                || share_load_balancing_group(holder.mac, claim.mac)
         });
         let shared = self.same_host_macs(now);
         if shared.contains(&holder.mac) {
@@ -329,18 +334,19 @@ impl Neighbour {
         {
             return None;
         }
-        let owners =
+        let repliers_and_announcers =
             self.macs_where(|claim| claim.frames[REPLIES] + claim.frames[ANNOUNCEMENTS] > 0);
-        Some((replier, &request_macs - &owners))
+        Some((replier, &request_macs - &repliers_and_announcers))
     }
 
     /// Whether an existing MAC and a new one (first seen around `last_read` or later) replied to
     /// the same request. In a failover, the old MAC would be silent.
     fn has_duplicate_replies(&self, last_read: Millis) -> bool {
+        let is_new = |claim: &&Claim| last_read.since(claim.first) < RETRANSMIT_MS;
         let mut answers = self
             .claims
             .iter()
-            .filter(|claim| last_read.since(claim.first) < RETRANSMIT_MS)
+            .filter(is_new)
             .filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answered_at)| {
             let answers_same_request =
@@ -434,16 +440,19 @@ impl Neighbour {
             .is_some_and(|at| now.since(at) < REPLY_VALID_MS);
         let mut is_duplicate = false;
         match replies {
-            ReplyPattern::OneEach => {
+            ReplyPattern::OnePerRequest => {
                 // These changes count towards load sharing instead of a dispute.
                 let sharing_changes = std::mem::take(&mut reply_changes);
                 self.record_load_sharing(sharing_changes.count, previous_replier, now);
             }
             // The matching requests may only appear in the next reading, so count no changes.
             ReplyPattern::Early => reply_changes = MacChanges::default(),
-            ReplyPattern::TwoForOne { is_prompt } => {
+            ReplyPattern::SeveralPerRequest {
+                both_replied_at_once,
+            } => {
                 self.duplicate_at = Some(now);
-                is_duplicate = is_prompt || was_duplicate || self.has_duplicate_replies(last_read);
+                is_duplicate =
+                    both_replied_at_once || was_duplicate || self.has_duplicate_replies(last_read);
             }
             ReplyPattern::Unsolicited => is_duplicate = self.has_duplicate_replies(last_read),
         }
@@ -517,15 +526,19 @@ impl Neighbour {
         let count = if let Some(other) = other {
             let old_mac_kept_sending =
                 previous == Some(other.mac) && other.last.since(newest.first) >= SAME_REQUEST_MS;
+            let newest_also_sent_before_other =
+                previous == Some(newest.mac) || (is_new && other.last > newest.first);
             if is_new && old_mac_kept_sending {
                 // The order was old MAC, new MAC, old MAC, new MAC.
                 3
             } else if is_failover || has_moved {
+                // The address moved to the newest MAC.
                 1
-            } else if previous.is_some() || (is_new && other.last > newest.first) {
+            } else if newest_also_sent_before_other {
                 // The address moved to another MAC and back.
                 2
             } else {
+                // Two MACs sent frames, so there was at least one change.
                 1
             }
         } else if has_moved && !already_counted {

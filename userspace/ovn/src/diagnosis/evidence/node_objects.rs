@@ -28,7 +28,7 @@ pub(crate) struct NodeObject {
 /// The nodes on one bridge's network. Its size is bounded by the inventory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeObjects {
-    own: Option<NodeObject>,
+    this_node: Option<NodeObject>,
     pub(crate) others: Vec<NodeObject>,
 }
 
@@ -60,26 +60,29 @@ impl NodeObjects {
                 &state.addresses,
             ))
         });
-        let mut others: Vec<_> = if group.is_default_bridge() {
+        let mut objects: Vec<_> = if group.is_default_bridge() {
             nodes.collect()
         } else {
             uplinks.collect()
         };
 
-        // A cloned node may share our chassis ID, so match by address first and fall back to the
-        // name.
-        let has_address = |node: &NodeObject| {
+        // `own_name` can be wrong if a cloned node shares our chassis ID. So match by address
+        // first, and fall back to the name.
+        let has_own_mac_and_address = |node: &NodeObject| {
             let mut addresses = node.addresses.iter();
             node.mac == group.bridge_mac && addresses.any(|ip| group.node_addresses.contains(ip))
         };
         let has_own_name = |node: &NodeObject| Some(&node.name) == own_name;
-        let position = others
+        let position = objects
             .iter()
-            .position(has_address)
-            .or_else(|| others.iter().position(has_own_name));
-        let own = position.map(|position| others.remove(position));
-        others.retain(|node| node.addresses.iter().any(|ip| group.on_link.contains(*ip)));
-        Self { own, others }
+            .position(has_own_mac_and_address)
+            .or_else(|| objects.iter().position(has_own_name));
+        let this_node = position.map(|position| objects.remove(position));
+        objects.retain(|node| node.addresses.iter().any(|ip| group.on_link.contains(*ip)));
+        Self {
+            this_node,
+            others: objects,
+        }
     }
 
     /// Formats a MAC for a message, with the node's name if another node has that MAC.
@@ -111,7 +114,7 @@ pub(crate) fn disagreements(
 ) -> Vec<Disagreement> {
     let bridge = &group.bridge;
     let mut mismatches = Vec::new();
-    if let Some(mac) = group.other_mac {
+    if let Some(mac) = group.mismatched_host_mac() {
         mismatches.push(Disagreement {
             what: format!("the host has {mac} on {bridge}"),
             effect: "external hosts learn both MACs for the node's address, but one \
@@ -143,45 +146,47 @@ pub(crate) fn disagreements(
         .filter(|ip| !is_link_local(*ip))
         .collect();
     if group.host == HostEndpoint::Local
-        && let Some(others) = differing_addresses(group, &host_addresses)
+        && let Some(addresses) = differing_addresses(group, &host_addresses)
     {
         mismatches.push(Disagreement {
-            what: format!("the host has {others} on {bridge}"),
+            what: format!("the host has {addresses} on {bridge}"),
             effect: "pods are masqueraded to an address that the host no longer has",
             mac: None,
         });
     }
 
-    if let Some(node) = &objects.own {
-        let mac = if node.mac == group.bridge_mac {
+    if let Some(node) = &objects.this_node {
+        let differing_mac = if node.mac == group.bridge_mac {
             None
         } else {
             Some(node.mac)
         };
-        let differing_mac = mac.iter().map(Mac::to_string);
-        for value in differing_mac.chain(differing_addresses(group, &node.addresses)) {
+        let differences = [
+            differing_mac.as_ref().map(Mac::to_string),
+            differing_addresses(group, &node.addresses),
+        ];
+        for value in differences.into_iter().flatten() {
             mismatches.push(Disagreement {
                 what: format!("the Node object {} has {value}", node.name),
                 effect: "other nodes' static bindings do not point to this node's routers",
-                mac,
+                mac: differing_mac,
             });
         }
     }
     mismatches
 }
 
-/// Lists the `addresses` of each IP family in which one of the source router's addresses is missing
-/// from them. Returns `None` if there is nothing to list.
+/// Finds the IP families in which `addresses` lacks one of the source router's addresses, and
+/// formats the entries of `addresses` in those families. Returns `None` if there are none.
 fn differing_addresses(group: &BridgeGroup, addresses: &[IpAddr]) -> Option<String> {
-    let families: BTreeSet<_> = group
+    let missing: BTreeSet<_> = group
         .node_addresses
         .iter()
         .filter(|own| !addresses.contains(own))
-        .map(IpAddr::is_ipv4)
         .collect();
     let differing = addresses
         .iter()
-        .filter(|ip| families.contains(&ip.is_ipv4()));
+        .filter(|ip| missing.iter().any(|own| own.is_ipv4() == ip.is_ipv4()));
     let list = names(differing);
     if list.is_empty() { None } else { Some(list) }
 }

@@ -38,7 +38,7 @@ pub struct OwnAddresses {
     /// The host's other interfaces.
     #[doc(hidden)]
     pub interfaces: HostInterfaces,
-    pub(crate) objects: NodeObjects,
+    pub(crate) node_objects: NodeObjects,
     /// When the host, a follower or the Node object started to disagree with the source router
     /// about the MAC or addresses.
     pub(crate) disagreed_since: Option<Millis>,
@@ -61,14 +61,14 @@ impl OwnAddresses {
         let macs = group
             .routers()
             .filter_map(|router| router.external_mac)
-            .chain(group.other_mac)
+            .chain(group.mismatched_host_mac())
             .chain([group.bridge_mac]);
         self.macs.extend(macs.map(|mac| (mac, now)));
 
-        self.objects = nodes
+        self.node_objects = nodes
             .map(|(inventory, name)| NodeObjects::new(inventory, name, group))
             .unwrap_or_default();
-        let disagrees = !disagreements(group, gateway, &self.objects).is_empty();
+        let disagrees = !disagreements(group, gateway, &self.node_objects).is_empty();
         if disagrees {
             self.disagreed_since.get_or_insert(now);
         } else {

@@ -11,19 +11,21 @@ use super::{Claim, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
     ids::Mac,
-    model::gateway::known_macs::are_forwarders,
+    model::gateway::known_macs::share_load_balancing_group,
     model::gateway::{FrameKind, ReceivedFrame},
 };
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800
 /// ms.
 pub(super) const REPLY_TIMEOUT_MS: u64 = 1_000;
+/// How long before the last request a reply may arrive and still count as a duplicate, in ms.
+const MAX_LOOKBACK_MS: u64 = REPLY_TIMEOUT_MS / 2;
 /// How quickly a host's kernel replies, in ms. This is too short for a failover to occur between
 /// two replies.
-const PROMPT_MS: u64 = 100;
-/// Surplus replies are ignored below a ratio of one per this many requests, because the eBPF
-/// program may miss a request during a burst.
-const REQUESTS_PER_SURPLUS: u64 = 4;
+const KERNEL_REPLY_MS: u64 = 100;
+/// The eBPF program may miss a request during a burst, which leaves a reply unmatched. Extra
+/// replies therefore only count if there is at least one for this many requests.
+const REQUESTS_PER_EXTRA_REPLY: u64 = 4;
 /// Maximum number of (MAC, interface) pairs tracked during a probe.
 const MAX_REPLIERS: usize = 16;
 
@@ -31,13 +33,14 @@ const MAX_REPLIERS: usize = 16;
 /// of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyPattern {
-    /// Replies do not outnumber requests, within the `REQUESTS_PER_SURPLUS` tolerance. If request
-    /// counts are unavailable, this means all repliers are virtual forwarders in the same group.
-    OneEach,
+    /// Replies do not outnumber requests, within the `REQUESTS_PER_EXTRA_REPLY` tolerance. If
+    /// request counts are unavailable, this means that all replies came from the virtual MACs of
+    /// one group of load-sharing routers.
+    OnePerRequest,
     /// Several MACs have replied to the last request.
-    TwoForOne {
-        /// Whether two MACs replied within [`PROMPT_MS`].
-        is_prompt: bool,
+    SeveralPerRequest {
+        /// Whether two MACs replied within [`KERNEL_REPLY_MS`].
+        both_replied_at_once: bool,
     },
     /// The replies arrived while the maps were being read, so the matching requests may appear in
     /// the next reading.
@@ -90,17 +93,18 @@ impl OpenRequests {
             } else {
                 counts.requests - old.total_requests
             };
-            let is_pending = previous_reading
+            let old_requests_may_get_replies = previous_reading
                 .is_some_and(|read_at| read_at.since(old.last_request) < REPLY_TIMEOUT_MS);
             // Don't let requests for a silent host accumulate, or they would mask duplicate replies
             // later.
-            let pending = old.open_requests.min(old.new_requests);
+            let sent_in_previous_reading = old.new_requests;
+            let carried_over = old.open_requests.min(sent_in_previous_reading);
             let balance = Balance {
                 total_requests: counts.requests,
                 last_request: counts.last,
                 new_requests,
-                open_requests: if is_pending {
-                    new_requests + pending
+                open_requests: if old_requests_may_get_replies {
+                    new_requests + carried_over
                 } else {
                     new_requests
                 },
@@ -133,16 +137,20 @@ impl OpenRequests {
         claims: &[Claim],
         now: Millis,
     ) -> ReplyPattern {
+        let is_incoming = |claim: &&Claim| claim.port.is_some();
         let repliers = claims
             .iter()
-            .filter(|claim| claim.port.is_some())
+            .filter(is_incoming)
             .filter_map(|claim| Some((claim, claim.last_answer?)));
         let Some(balances) = &mut self.balances else {
             // Without request counts, only the virtual MACs of one router group show load sharing.
             let macs: BTreeSet<_> = repliers.map(|(claim, _)| claim.mac).collect();
-            let is_forwarder = |one: &Mac| macs.iter().all(|other| are_forwarders(*one, *other));
-            return if macs.first().is_some_and(is_forwarder) {
-                ReplyPattern::OneEach
+            let shares_group_with_all = |one: &Mac| {
+                macs.iter()
+                    .all(|other| share_load_balancing_group(*one, *other))
+            };
+            return if macs.first().is_some_and(shares_group_with_all) {
+                ReplyPattern::OnePerRequest
             } else {
                 ReplyPattern::Unsolicited
             };
@@ -157,8 +165,10 @@ impl OpenRequests {
         let replies = early_replies + new_replies;
         balance.open_requests = requests.saturating_sub(replies);
         let surplus = replies.saturating_sub(requests);
-        if surplus == 0 || surplus.saturating_mul(REQUESTS_PER_SURPLUS) < requests {
-            return ReplyPattern::OneEach;
+        let is_within_tolerance =
+            surplus == 0 || surplus.saturating_mul(REQUESTS_PER_EXTRA_REPLY) < requests;
+        if is_within_tolerance {
+            return ReplyPattern::OnePerRequest;
         }
         // A reply at or after `now` arrived while the maps were being read.
         if early_replies == 0 && repliers.clone().any(|(_, at)| at >= now) {
@@ -170,7 +180,7 @@ impl OpenRequests {
             // If there were several requests, the last may have been the agent's unicast probe,
             // which only reaches one host. Extend the window backwards.
             let lookback_ms = if requests > 1 {
-                ms.min(REPLY_TIMEOUT_MS / 2)
+                ms.min(MAX_LOOKBACK_MS)
             } else {
                 0
             };
@@ -181,8 +191,8 @@ impl OpenRequests {
             macs.len() > 1
         };
         if several_replied_within(REPLY_TIMEOUT_MS) {
-            ReplyPattern::TwoForOne {
-                is_prompt: several_replied_within(PROMPT_MS),
+            ReplyPattern::SeveralPerRequest {
+                both_replied_at_once: several_replied_within(KERNEL_REPLY_MS),
             }
         } else {
             ReplyPattern::Unsolicited

@@ -24,13 +24,13 @@ const PROBE_TIMEOUT_MS: u64 = 130_000;
 
 /// Consecutive requests for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Series {
+pub(crate) struct RequestSeries {
     /// The time of the last request in the first reading. Earlier requests have no timestamp.
-    pub(crate) since: Millis,
+    pub(crate) started_at: Millis,
     pub(crate) last: Millis,
     pub(crate) requests: u64,
     /// The number of requests in the first reading. After a stall they can be many seconds older
-    /// than `since`.
+    /// than `started_at`.
     pub(crate) untimed_requests: u64,
     /// The number of readings that contained new requests. A stall produces a single long reading,
     /// so it cannot be mistaken for a series.
@@ -40,11 +40,11 @@ pub(crate) struct Series {
     pub(crate) max_rows: usize,
 }
 
-impl Series {
+impl RequestSeries {
     /// Adds one reading's requests to `series`, or starts a new series.
     fn extended(series: Option<Self>, requests: u64, last: Millis) -> Self {
         let series = series.unwrap_or(Self {
-            since: last,
+            started_at: last,
             last,
             requests: 0,
             untimed_requests: requests,
@@ -59,8 +59,13 @@ impl Series {
         }
     }
 
+    /// Whether no router had a row for the address during the series.
+    pub(crate) const fn never_had_row(&self) -> bool {
+        self.max_rows == 0
+    }
+
     pub(crate) const fn span_ms(&self) -> u64 {
-        self.last.since(self.since)
+        self.last.since(self.started_at)
     }
 }
 
@@ -68,13 +73,13 @@ impl Series {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestHistory {
     /// The requests since the last reply.
-    pub(crate) unanswered: Option<Series>,
+    pub(crate) unanswered: Option<RequestSeries>,
     /// Requests that were answered while no router had a row.
-    pub(crate) unlearnt: Option<Series>,
+    pub(crate) answered_without_row: Option<RequestSeries>,
     /// Requests that were answered while only the source had a row.
-    pub(crate) unmirrored: Option<Series>,
+    pub(crate) unmirrored: Option<RequestSeries>,
     /// All answered requests, regardless of rows.
-    pub(crate) answered: Option<Series>,
+    pub(crate) answered: Option<RequestSeries>,
     last: Millis,
 }
 
@@ -87,12 +92,12 @@ pub struct RequestTable {
     last_counts: Option<BTreeMap<IpAddr, (u64, Millis)>>,
     targets: BTreeMap<IpAddr, RequestHistory>,
     /// Our position in the binding table's deletion log.
-    deletions_read: usize,
+    deletion_log_position: usize,
     /// Start times for `why` probes that finished since the last reading.
     probes: BTreeMap<IpAddr, Millis>,
     /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a
     /// row for.
-    pub(crate) last_sweep: Option<Millis>,
+    pub(crate) last_scan: Option<Millis>,
 }
 
 impl RequestTable {
@@ -121,9 +126,13 @@ impl RequestTable {
         if let Some(bindings) = bindings {
             // A row that was added and deleted since the last reading shows that OVN has learnt
             // from a reply.
-            for address in bindings.table().deletions.since(&mut self.deletions_read) {
+            for address in bindings
+                .table()
+                .deletions
+                .since(&mut self.deletion_log_position)
+            {
                 if let Some(target) = self.targets.get_mut(&address) {
-                    target.unlearnt = None;
+                    target.answered_without_row = None;
                 }
             }
         }
@@ -141,8 +150,8 @@ impl RequestTable {
         self.expire_targets(neighbors, gateway, bindings, now);
 
         let unanswered = self.targets.values().filter_map(|target| target.unanswered);
-        if unanswered.filter(|series| series.max_rows == 0).count() > Self::MAX_UNANSWERED {
-            self.last_sweep = Some(now);
+        if unanswered.filter(RequestSeries::never_had_row).count() > Self::MAX_UNANSWERED {
+            self.last_scan = Some(now);
         }
     }
 
@@ -173,11 +182,24 @@ impl RequestTable {
             target.last = last;
             if last_reply(neighbors, gateway, address).is_some_and(|reply| reply >= last) {
                 // Extend all three series. `expire_targets` then ends those that the rows rule out.
-                target.answered = Some(Series::extended(target.answered, new_requests, last));
-                target.unlearnt = Some(Series::extended(target.unlearnt, new_requests, last));
-                target.unmirrored = Some(Series::extended(target.unmirrored, new_requests, last));
+                target.answered =
+                    Some(RequestSeries::extended(target.answered, new_requests, last));
+                target.answered_without_row = Some(RequestSeries::extended(
+                    target.answered_without_row,
+                    new_requests,
+                    last,
+                ));
+                target.unmirrored = Some(RequestSeries::extended(
+                    target.unmirrored,
+                    new_requests,
+                    last,
+                ));
             } else {
-                target.unanswered = Some(Series::extended(target.unanswered, new_requests, last));
+                target.unanswered = Some(RequestSeries::extended(
+                    target.unanswered,
+                    new_requests,
+                    last,
+                ));
             }
         }
         self.last_counts = Some(counts);
@@ -191,7 +213,7 @@ impl RequestTable {
         bindings: Option<Bindings<'_>>,
         now: Millis,
     ) {
-        let unread_routers = bindings.map_or(0, Bindings::routers_not_read);
+        let unmonitored_routers = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
         let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
@@ -200,7 +222,7 @@ impl RequestTable {
             let has_reply_since = |start: Millis| reply.is_some_and(|reply| reply >= start);
             let is_probe_answered = probes.get(&address).copied().is_some_and(has_reply_since);
             if let Some(series) = target.unanswered
-                && (is_probe_answered || has_reply_since(series.since))
+                && (is_probe_answered || has_reply_since(series.started_at))
             {
                 target.unanswered = None;
             }
@@ -215,7 +237,11 @@ impl RequestTable {
                 neighbour.is_some_and(|neighbour| neighbour.last_seen() > target.last);
             let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
             let is_back = is_idle && has_sent_since_request;
-            if is_back && target.unanswered.is_some_and(|series| series.max_rows == 0) {
+            if is_back
+                && target
+                    .unanswered
+                    .is_some_and(|series| series.never_had_row())
+            {
                 target.unanswered = None;
             }
 
@@ -223,15 +249,15 @@ impl RequestTable {
                 // If any monitored router has a row, assume the unmonitored ones may have one too.
                 let possible_rows = match row_count {
                     None | Some(0) => 0,
-                    Some(row_count) => row_count + unread_routers,
+                    Some(row_count) => row_count + unmonitored_routers,
                 };
                 series.max_rows = series.max_rows.max(possible_rows);
             }
 
-            // `unlearnt` lasts only while there are no rows, and `unmirrored` only while the source
+            // `answered_without_row` lasts only while there are no rows, and `unmirrored` only while the source
             // has the sole row.
             if row_count != Some(0) {
-                target.unlearnt = None;
+                target.answered_without_row = None;
             }
             let source_timestamp = index
                 .as_ref()
@@ -259,7 +285,7 @@ impl RequestTable {
     /// Whether requests for an address have gone unanswered for at least `RETRY_MS`.
     pub(crate) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
         let series = self.target(address).and_then(|target| target.unanswered);
-        series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
+        series.is_some_and(|series| now.since(series.started_at) >= RETRY_MS)
     }
 
     /// The addresses that are still awaiting a reply.

@@ -74,9 +74,8 @@ impl BindingTable {
     #[doc(hidden)]
     #[must_use]
     pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
-        let (mac, _) = self
-            .for_routers([router])
-            .source_mac_and_timestamp(address)?;
+        let with_router_as_source = self.for_routers([router]);
+        let (mac, _) = with_router_as_source.source_mac_and_timestamp(address)?;
         Some(mac)
     }
 
@@ -214,7 +213,7 @@ impl<'a> BindingIndex<'a> {
 
     /// Returns the destination MAC that each router's packets carry on the wire, after applying
     /// redirects. For a next hop, a redirect only applies if it also covers routed traffic.
-    pub(crate) fn macs_on_wire(
+    pub(crate) fn macs_after_redirects(
         &self,
         address: IpAddr,
         is_next_hop: bool,

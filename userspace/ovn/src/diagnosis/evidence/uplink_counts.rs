@@ -57,13 +57,14 @@ impl UplinkCounts {
     ) -> (Vec<SenderCounts>, u64) {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
         let previous_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
-        let copies_by_sender = group_by_sender(group, reading);
+        let counts_by_sender = group_by_sender(group, reading);
         let is_bond = group
             .uplink_path
             .as_ref()
             .is_some_and(|path| path.bond.is_some());
-        let is_reflected = |key: SenderKey, last: Millis| {
-            let mut sent = copies_by_sender
+        // An incoming frame is our own if it has this node's MAC, or if we just sent one like it.
+        let is_reflected = |key: SenderKey, received_at: Millis| {
+            let mut sent = counts_by_sender
                 .get(&SenderKey {
                     is_outgoing: true,
                     ..key
@@ -73,20 +74,20 @@ impl UplinkCounts {
             is_bond
                 && !key.is_outgoing
                 && (key.mac == group.bridge_mac
-                    || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
+                    || sent.any(|(_, outgoing)| received_at.since(outgoing.last) < REFLECTION_MS))
         };
 
         let mut previous = std::mem::take(&mut self.senders);
         let mut incoming_frames = 0;
-        for (&key, copies) in &copies_by_sender {
+        for (&key, per_interface) in &counts_by_sender {
             let mut merged = previous.remove(&key).unwrap_or_default();
             let is_outgoing = key.is_outgoing;
             let is_known = merged.total.is_some();
             // The increase in `[requests, replies, announcements]`.
             let mut new_frames = [0; 3];
-            for (interface, copy) in copies
+            for (interface, counts) in per_interface
                 .iter()
-                .filter(|(_, copy)| !is_reflected(key, copy.last))
+                .filter(|(_, counts)| !is_reflected(key, counts.last))
             {
                 // Skip an interface's first reading, since the age of those frames is unknown.
                 if is_known && !previous_interfaces.contains(interface) {
@@ -94,7 +95,7 @@ impl UplinkCounts {
                 }
                 for (new, increase) in new_frames
                     .iter_mut()
-                    .zip(merged.new_frames(interface, copy.frames))
+                    .zip(merged.new_frames(interface, counts.frames))
                 {
                     // A frame is sent on only one member, but may be received on all of them.
                     *new = if is_outgoing {
@@ -103,7 +104,7 @@ impl UplinkCounts {
                         increase.max(*new)
                     };
                 }
-                merged.merge_timestamps(copy);
+                merged.merge_timestamps(counts);
             }
 
             if let Some(total) = &mut merged.total {
@@ -115,9 +116,9 @@ impl UplinkCounts {
             if !is_outgoing && self.interfaces.is_subset(&previous_interfaces) {
                 incoming_frames += new_frames.iter().sum::<u64>();
             }
-            let last_counts = copies
+            let last_counts = per_interface
                 .iter()
-                .map(|(name, copy)| (Arc::clone(name), copy.frames));
+                .map(|(name, counts)| (Arc::clone(name), counts.frames));
             merged.last_counts = last_counts.collect();
             self.senders.insert(key, merged);
         }
@@ -169,14 +170,14 @@ impl MergedSender {
         frames
     }
 
-    fn merge_timestamps(&mut self, copy: &SenderCounts) {
+    fn merge_timestamps(&mut self, counts: &SenderCounts) {
         let total = self.total.get_or_insert_with(|| SenderCounts {
             frames: [0; 3],
-            ..copy.clone()
+            ..counts.clone()
         });
-        total.first = total.first.min(copy.first);
-        total.last = total.last.max(copy.last);
-        total.last_answer = total.last_answer.max(copy.last_answer);
+        total.first = total.first.min(counts.first);
+        total.last = total.last.max(counts.last);
+        total.last_answer = total.last_answer.max(counts.last_answer);
     }
 }
 
@@ -185,10 +186,10 @@ fn group_by_sender(
     group: &BridgeGroup,
     reading: Vec<InterfaceSenders>,
 ) -> BTreeMap<SenderKey, Vec<(Arc<str>, SenderCounts)>> {
-    let mut copies = BTreeMap::<SenderKey, Vec<_>>::new();
+    let mut by_sender = BTreeMap::<SenderKey, Vec<_>>::new();
     for (interface, senders) in reading {
         for sender in senders {
-            let Some(address) = to_bridge_vlan(group, sender.place) else {
+            let Some(address) = to_bridge_vlan(group, sender.claimed_address()) else {
                 continue;
             };
             let key = SenderKey {
@@ -198,19 +199,18 @@ fn group_by_sender(
                 is_proxied: sender.is_proxied,
             };
             let sender = SenderCounts {
-                place: address,
                 // Attribute incoming frames to the uplink, whichever interface received them.
                 port: sender
                     .port
                     .as_ref()
                     .map(|_| Arc::clone(group.uplink_name())),
-                ..sender
+                ..sender.with_claimed_address(address)
             };
-            let copies = copies.entry(key).or_default();
-            copies.push((Arc::clone(&interface), sender));
+            let per_interface = by_sender.entry(key).or_default();
+            per_interface.push((Arc::clone(&interface), sender));
         }
     }
-    copies
+    by_sender
 }
 
 fn to_bridge_vlan(group: &BridgeGroup, on_wire: VlanAddress) -> Option<VlanAddress> {
@@ -233,17 +233,17 @@ mod tests {
     /// A sender on VLAN 100 with `announcements` frames, the last one at `second`.
     fn incoming(mac: Mac, announcements: u64, second: u64) -> SenderCounts {
         SenderCounts {
-            place: VlanAddress {
-                vlan: 100,
-                address: "172.18.0.9".parse().unwrap(),
-            },
-            mac,
-            is_proxied: false,
             port: Some("member".into()),
             frames: [0, 0, announcements],
             first: Millis(0),
             last: Millis(second * 1_000),
-            last_answer: None,
+            ..SenderCounts::new(
+                VlanAddress {
+                    vlan: 100,
+                    address: "172.18.0.9".parse().unwrap(),
+                },
+                mac,
+            )
         }
     }
 
@@ -258,15 +258,17 @@ mod tests {
     fn broadcasts_are_counted_once_even_after_member_failure() {
         let group = group();
         let mut counts = UplinkCounts::default();
-        // Takes each member's counter, and returns the merged total and the number of new frames.
+        // Takes the counters of eth0 and eth1 and the time in seconds. Returns the merged total and
+        // the number of new frames.
         let mut read = |eth0, eth1, second| {
             let on_eth0 = [incoming(HOST, eth0, second)];
             let on_eth1 = [incoming(HOST, eth1, second)];
             let (senders, frames) = counts.merge_senders(&group, reading(&on_eth0, &on_eth1));
             let [sender] = senders.try_into().unwrap();
             assert_eq!(sender.port.as_deref(), Some("patch-ex-to-phy"));
-            assert_eq!(sender.place.vlan, 0);
-            (sender.frames[2], frames)
+            assert_eq!(sender.claimed_address().vlan, 0);
+            let [_requests, _replies, announcements] = sender.frames;
+            (announcements, frames)
         };
         assert_eq!(read(100, 5, 1), (100, 0), "the first reading has no rate");
         assert_eq!(read(103, 8, 3), (103, 3));
@@ -286,7 +288,8 @@ mod tests {
         let sent = std::slice::from_ref(&outgoing);
         let (senders, _) = counts.merge_senders(&group, reading(sent, &reflected));
         assert!(matches!(&senders[..], [only] if only.port.is_none()));
-        // The virtual machine has moved to another node.
+        // Eight seconds later, the same sender has moved to another node, as a VM might. Its frame
+        // is no longer a reflection.
         let moved = [incoming(HOST, 5, 9)];
         let (senders, frames) = counts.merge_senders(&group, reading(sent, &moved));
         assert_eq!((senders[0].frames, frames), ([0, 0, 1], 1));
@@ -300,18 +303,24 @@ mod tests {
         let request = |vlan, requests, last| RequestCounts {
             target: VlanAddress {
                 vlan,
-                ..other.place
+                ..other.claimed_address()
             },
             requests,
-            last: Millis(last),
+            last,
         };
         // VLAN 100 on the wire is untagged (0) on the bridge.
-        let wire_counts = vec![request(100, 2, 7), request(0, 9, 9), request(100, 3, 5)];
+        let wire_vlan = 100;
+        let untagged = 0;
+        let wire_counts = vec![
+            request(wire_vlan, 2, Millis(7)),
+            request(untagged, 9, Millis(9)),
+            request(wire_vlan, 3, Millis(5)),
+        ];
         assert_eq!(
             UplinkCounts::merge_requests(&group, wire_counts),
-            [request(0, 5, 7)]
+            [request(untagged, 5, Millis(7))]
         );
-        other.place.vlan = 200;
+        other.set_vlan(200);
         let (senders, _) = UplinkCounts::default().merge_senders(&group, reading(&[other], &[]));
         assert_eq!(senders, []);
     }

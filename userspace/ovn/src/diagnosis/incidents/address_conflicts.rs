@@ -13,9 +13,10 @@ use super::{
     Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::pluralise, other_interfaces,
 };
 use crate::{
-    base::text::names,
+    base::text::names as join_names,
     diagnosis::evidence::{
-        Bindings, Claim, Dispute, DisputeKind, RecentChanges, are_forwarders, is_link_local,
+        Bindings, Claim, Dispute, DisputeKind, RecentChanges, is_link_local,
+        share_load_balancing_group,
     },
     ids::Mac,
     mirroring::mirror::FlappingNeighbour,
@@ -51,7 +52,7 @@ impl Inspection<'_> {
             let role = self.gateway.role(key.address);
             match role {
                 Role::Node | Role::Host | Role::Nat => {
-                    if let Some(rival) = self.own.rival_claim(address) {
+                    if let Some(rival) = self.own_addresses().rival_claim(address) {
                         findings.push(self.address_taken_finding(address, role, rival));
                     }
                 }
@@ -80,7 +81,7 @@ impl Inspection<'_> {
         for FlappingNeighbour { ip, macs, .. } in flapping.unwrap_or_default() {
             let is_untracked_neighbour =
                 self.neighbour(ip).is_none() && self.gateway.role(ip).is_neighbor();
-            if is_untracked_neighbour && !are_forwarders(macs[0], macs[1]) {
+            if is_untracked_neighbour && !share_load_balancing_group(macs[0], macs[1]) {
                 findings.push(self.address_disputed_finding(
                     ip,
                     macs.into_iter().collect(),
@@ -122,12 +123,15 @@ impl Inspection<'_> {
             )
         };
 
-        let (sender, advice) = match self.own.interfaces.macs.get(&mac) {
+        let (sender, advice) = match self.own_addresses().interfaces.macs.get(&mac) {
             Some(name) if address.is_ipv4() => (
                 format!("this node's interface {name} ({mac})"),
                 other_interfaces::advice(name),
             ),
-            _ => (self.own.objects.describe_mac(mac), other_host_advice),
+            _ => (
+                self.own_addresses().node_objects.describe_mac(mac),
+                other_host_advice,
+            ),
         };
         let diagnosis = Diagnosis {
             what: format!(
@@ -187,7 +191,10 @@ impl Inspection<'_> {
         };
 
         let name = self.describe_address(address);
-        let hosts = names(macs.iter().map(|mac| self.own.objects.describe_mac(*mac)));
+        let hosts = join_names(
+            macs.iter()
+                .map(|mac| self.own_addresses().node_objects.describe_mac(*mac)),
+        );
         let host_figures = Figures::new(macs.len(), "hosts");
         let (what, figures) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
             Some((DisputeKind::TwoReplies, _)) => (

@@ -12,10 +12,13 @@ pub(super) fn announce_command(address: IpAddr) -> String {
     }
 }
 
-/// Like [`announce_command`], for an announcement that this node's routers must learn from. If they
-/// ignore the host's requests, it must be sent as a reply.
-pub(super) fn announce_to_routers_command(address: IpAddr, are_requests_learnt: bool) -> String {
-    if address.is_ipv4() && !are_requests_learnt {
+/// Like [`announce_command`], but suggests an ARP reply if this node's routers do not learn from
+/// the host's ARP requests.
+pub(super) fn announce_to_routers_command(
+    address: IpAddr,
+    routers_learn_from_requests: bool,
+) -> String {
+    if address.is_ipv4() && !routers_learn_from_requests {
         format!(
             "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the \
              node's subnet"

@@ -30,7 +30,7 @@ impl Inspection<'_> {
                 return true;
             };
             dead_hosts.insert(address);
-            match self.gateway.routes.get(address) {
+            match self.gateway.next_hop_kinds.get(address) {
                 // Kubernetes already reports nodes that are down, and OVN sends nothing but BFD to
                 // a withdrawn next hop.
                 Some(NextHop::Node | NextHop::Withdrawn) => return false,
@@ -44,7 +44,7 @@ impl Inspection<'_> {
                         .push_str("; if the host is gone for good, delete its routes");
                 }
                 // BFD has removed the route's last next hop.
-                Some(NextHop::Lost) => {
+                Some(NextHop::AllWithdrawn) => {
                     diagnosis.effect = format!(
                         "BFD has withdrawn the routes that sent packets through it: \
                             {REROUTE_EFFECT}"
@@ -55,14 +55,23 @@ impl Inspection<'_> {
             true
         });
         // If every next hop is unresponsive, the BFD outage is only a symptom.
-        let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
-            self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead_hosts)
-        });
+        let outages = self
+            .gateway
+            .next_hop_kinds
+            .outages()
+            .filter(|(hops, outage)| {
+                self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead_hosts)
+            });
         findings.extend(outages.filter_map(|(hops, outage)| self.bfd_down_finding(hops, outage)));
     }
 
     fn bfd_down_finding(&self, hops: &BTreeSet<IpAddr>, outage: &Outage) -> Option<Finding> {
-        let networks = names(outage.ports.iter().map(|port| self.evidence.network(port)));
+        let networks = names(
+            outage
+                .ports
+                .iter()
+                .map(|port| self.evidence.describe_network(port)),
+        );
         let other_routes = match outage.count {
             0 | 1 => String::new(),
             count => format!(" and {}", pluralise(count - 1, "other route")),
@@ -71,7 +80,7 @@ impl Inspection<'_> {
             what: format!(
                 "BFD to {} is down, so OVN has withdrawn {}{other_routes} of {networks}",
                 names(hops),
-                outage.example
+                outage.first_rule
             ),
             effect: REROUTE_EFFECT.to_owned(),
             advice: "check the BFD daemon of each next hop, and that UDP port 3784 is not \

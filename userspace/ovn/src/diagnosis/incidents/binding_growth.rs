@@ -189,7 +189,7 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{Network, Node, Recorded},
-        model::topology::{Incumbents, build},
+        model::topology::{Incumbents as PreviousSources, build},
     };
 
     /// Runs the check on a node with 20 UDN routers, each with `option` set to `value` and
@@ -207,7 +207,7 @@ mod tests {
                 router.options.insert(option.into(), value.into());
             }
         }
-        let group = &build(&rows, &Incumbents::new()).groups[0];
+        let group = &build(&rows, &PreviousSources::new()).groups[0];
         let by_port = group
             .routers()
             .map(|router| (Arc::clone(&router.external_port), rows_each));

@@ -32,7 +32,7 @@ pub enum Cause {
     BfdDown,
     /// Gateway routers collect MAC bindings that no pod needs.
     BindingTableGrows,
-    /// ovn-controller, ovs-vswitchd or a database that they need is not running or hangs.
+    /// ovn-controller, ovs-vswitchd or a database that they need is down or unresponsive.
     DaemonDown,
     /// The uplink or a gateway router's patch port is gone from the bridge.
     PortMissing,
@@ -40,8 +40,8 @@ pub enum Cause {
     StaleFlows,
     /// The flows drop a gateway router's ARP requests or NS, or the replies to them.
     FramesDropped,
-    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not
-    /// steered.
+    /// No-flood flags stop NAs or announcements from reaching gateway routers on a bridge that
+    /// is not steered.
     NoFlood,
     /// Another program steers the bridge, and does not mirror.
     NotMirrored,
@@ -65,7 +65,7 @@ pub enum Cause {
     LookupLimit,
     /// A MAC address goes back and forth between ports of the bridge.
     MacMoves,
-    /// The bridge receives frames of a host, and does not learn its port.
+    /// The bridge receives frames from a host but does not learn its port.
     NotLearnt,
     /// The bridge's forwarding table is nearly full.
     ForwardingTableFull,

@@ -15,9 +15,9 @@ const SYMPTOMS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
 
 impl Inspection<'_> {
     /// Collapses all findings about missing answers into one if the routers appear to be cut off.
-    /// That requires an unresponsive next hop or a host on another VLAN, and no traffic from any
-    /// neighbour since.
-    pub(super) fn merge_if_cut_off(&self, findings: &mut Vec<Finding>) {
+    /// That requires an unresponsive next hop or a host on another VLAN, and no recent traffic from
+    /// any neighbour.
+    pub(super) fn merge_if_routers_are_cut_off(&self, findings: &mut Vec<Finding>) {
         let is_symptom = |finding: &Finding| SYMPTOMS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
         // Without an eBPF program, we cannot see whether other hosts are sending.
@@ -25,19 +25,21 @@ impl Inspection<'_> {
             return;
         };
 
-        // `scan` triggers one reading earlier than `no-answer`, so hold it back while it is too
-        // soon to know whether a next hop will answer.
-        let is_undecided = |hop| {
-            let series = requests.target(hop).and_then(|target| target.unanswered);
-            series.is_some_and(|series| {
-                self.now.at.since(series.since) < 2 * REPLY_TIMEOUT_MS
-                    && series.span_ms() < REPLY_TIMEOUT_MS
-                    && self
-                        .last_neighbour_activity()
-                        .is_none_or(|at| at < series.since)
-            })
+        // A `scan` finding appears one poll of the eBPF counters earlier than `no-answer`, so hold
+        // it back while it is too soon to know whether a next hop will answer.
+        let may_still_answer = |hop| {
+            let Some(unanswered) = requests.target(hop).and_then(|target| target.unanswered) else {
+                return false;
+            };
+            let first_request_at = unanswered.started_at;
+            let began_recently = self.now.at.since(first_request_at) < 2 * REPLY_TIMEOUT_MS
+                && unanswered.span_ms() < REPLY_TIMEOUT_MS;
+            began_recently
+                && self
+                    .last_neighbour_activity()
+                    .is_none_or(|at| at < first_request_at)
         };
-        if self.gateway.next_hops().any(is_undecided) {
+        if self.gateway.next_hops().any(may_still_answer) {
             findings.retain(|finding| finding.cause() != Cause::Scan);
         }
 
@@ -57,11 +59,15 @@ impl Inspection<'_> {
             .iter()
             .filter(|finding| is_symptom(finding))
             .collect();
-        let series = requests
+        let unanswered = requests
             .target(address)
             .and_then(|target| target.unanswered);
-        let window_start = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
-        let since = series.map_or(window_start, |series| series.since.max(window_start));
+        // A neighbour counts as active if it has sent traffic both since the first unanswered
+        // request and within the last `BUFFER_TIMEOUT_MS`.
+        let mut activity_cutoff = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
+        if let Some(unanswered) = unanswered {
+            activity_cutoff = activity_cutoff.max(unanswered.started_at);
+        }
         let last_activity = self.last_neighbour_activity();
         let mut addresses = symptoms.iter().map(|finding| address_of(finding));
         let on_other_vlan = addresses
@@ -72,12 +78,13 @@ impl Inspection<'_> {
             .clone()
             .flatten()
             .all(|ip| ip.is_ipv4() == address.is_ipv4());
-        // If only next hops are affected, assume the gateways are down, unless neither address
-        // family has ever worked.
-        let only_gateways_down = (last_activity.is_some() || is_one_family)
+        // If only next hops are affected, assume that the gateways are down. The exception is a
+        // link on which both IPv4 and IPv6 fail and no neighbour has ever been seen.
+        let link_never_worked = last_activity.is_none() && !is_one_family;
+        let only_gateways_down = !link_never_worked
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        let has_active_neighbour = last_activity.is_some_and(|at| at >= since);
+        let has_active_neighbour = last_activity.is_some_and(|at| at >= activity_cutoff);
         if symptoms.len() < 2 || has_active_neighbour || only_gateways_down {
             return;
         }
@@ -127,23 +134,27 @@ impl Inspection<'_> {
         mut others: Vec<IpAddr>,
         on_other_vlan: Option<(IpAddr, String)>,
     ) -> Finding {
-        let vlan = match self.gateway.vlan() {
+        let untagged_or_on_vlan = match self.gateway.vlan() {
             0 => "untagged".to_owned(),
             vlan => format!("on VLAN {vlan}"),
         };
         let diagnosis = &mut primary.diagnosis;
         diagnosis.what = format!(
-            "no neighbour answers the gateway routers, which send {vlan}; {}; the same \
-             applies to {}",
+            "no neighbour answers the gateway routers, which send {untagged_or_on_vlan}; {}; the \
+             same applies to {}",
             diagnosis.what,
             pluralise(others.len(), "other host")
         );
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);
-        let vlans_match = "the switch port's VLAN matches the gateway VLAN of ovnkube-node";
+        let vlan_requirement = "the switch port's VLAN matches the gateway VLAN of ovnkube-node";
         diagnosis.advice = match on_other_vlan {
-            Some((ip, vlan)) => format!("make sure that {vlans_match}: {ip} sends {vlan}"),
-            None => format!("check that {vlans_match}, and that the switch and the gateway are up"),
+            Some((ip, on_vlan)) => {
+                format!("make sure that {vlan_requirement}: {ip} sends {on_vlan}")
+            }
+            None => {
+                format!("check that {vlan_requirement}, and that the switch and the gateway are up")
+            }
         };
         others.truncate(MAX_LISTED);
         primary.figures.get_or_insert_default().addresses = others;

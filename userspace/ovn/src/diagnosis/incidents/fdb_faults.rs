@@ -2,7 +2,7 @@
 //! `not-learnt`.
 
 use super::{Cause, Diagnosis, FdbSnapshot, Figures, Finding, Inspection};
-use crate::base::{text::names, time::Millis};
+use crate::base::text::names;
 
 /// FDB utilisation threshold for `forwarding-table-full`, in percent.
 const FULL_PERCENT: u64 = 90;
@@ -32,7 +32,7 @@ impl Inspection<'_> {
         let fdb = self.evidence.forwarding;
         let bridge = &self.evidence.group.bridge;
         let (entries, max) = fdb.size();
-        if fdb.last().is_nearly_full() {
+        if fdb.latest_snapshot().is_nearly_full() {
             let busiest_clause = fdb.busiest_port().map(|(port, count)| {
                 format!("; the port with the most entries is {port}, which has {count}")
             });
@@ -92,9 +92,9 @@ impl Inspection<'_> {
         let bridge = &self.evidence.group.bridge;
         // Missing entries are expected if the table is full and evicting active hosts, or if the
         // switch has stalled.
-        // `has_lasted` counts from the later of the given time and the last stall.
-        let has_settled_since_stall = self.has_lasted(Millis(0), SETTLE_MS);
-        let is_fdb_reliable = !fdb.last().is_nearly_full() && has_settled_since_stall;
+        let last_stall = self.stalled;
+        let has_settled_since_stall = self.now.at.since(last_stall) >= SETTLE_MS;
+        let is_fdb_reliable = !fdb.latest_snapshot().is_nearly_full() && has_settled_since_stall;
         // Other VLANs may never reach the bridge, because a pod's VLAN interface terminates them or
         // the port does not trunk them.
         let reaches_bridge = |vlan: u16| vlan == self.gateway.vlan() || fdb.has_vlan(vlan);

@@ -2,7 +2,7 @@
 //! hosts or this node's own requests.
 
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
-use crate::diagnosis::evidence::Rate;
+use crate::diagnosis::evidence::FrameRate;
 
 /// The `flood` threshold, in ARP and NDP frames per second. Busy networks see a few hundred.
 const FLOOD_RATE: u64 = 1_000;
@@ -10,10 +10,10 @@ const FLOOD_RATE: u64 = 1_000;
 impl Inspection<'_> {
     pub(super) fn check_flood(&self) -> Option<Finding> {
         let table = self.neighbour_table();
-        let Rate {
+        let FrameRate {
             frames,
-            most: busiest,
-        } = table.rate();
+            busiest_sender,
+        } = table.frame_rate();
         let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets \
             of all networks are delayed"
             .to_owned();
@@ -23,12 +23,12 @@ impl Inspection<'_> {
             ..Figures::new(count, "frames")
         };
 
-        // The two counters are not read atomically, so ignore an excess that is small relative to
-        // the reply rate.
+        // The total and the solicited replies are not read at the same instant, so their difference
+        // is imprecise. Ignore it if it is below the rate of solicited replies.
         let unsolicited_rate = frames.saturating_sub(table.solicited_rate());
         if unsolicited_rate >= FLOOD_RATE.max(table.solicited_rate()) {
             // Name the busiest sender only if it accounts for at least half of the frames.
-            let sender = busiest.filter(|(_, rate)| rate * 2 >= frames);
+            let sender = busiest_sender.filter(|(_, rate)| rate * 2 >= frames);
             let diagnosis = Diagnosis {
                 what: match sender {
                     Some((mac, rate)) => format!("{mac} sends {rate} ARP and NDP frames a second"),

@@ -45,7 +45,27 @@ pub struct Evidence<'a> {
     pub nodes: Option<&'a BridgeBindings>,
 }
 
-impl Evidence<'_> {
+impl<'a> Evidence<'a> {
+    /// Creates evidence with no mirror, no Node objects and no routers that miss frames.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(
+        group: &'a BridgeGroup,
+        neighbours: &'a NeighborTable,
+        forwarding: &'a FdbHistory,
+        kernel_neighbours: &'a BTreeMap<IpAddr, Mac>,
+    ) -> Self {
+        Self {
+            group,
+            book: neighbours,
+            mirror: None,
+            missed: &[],
+            forwarding,
+            host: kernel_neighbours,
+            nodes: None,
+        }
+    }
+
     /// Looks up the MAC for an address in the Node objects.
     pub(super) fn node_mac(&self, address: IpAddr) -> Option<Mac> {
         match self.nodes?.bindings.get(&address)? {
@@ -57,6 +77,15 @@ impl Evidence<'_> {
     /// Returns a display name for the network whose router owns the external port `port`.
     #[must_use]
     pub fn network(&self, port: &str) -> Arc<str> {
+        self.describe_network(port)
+    }
+
+    pub(super) const fn kernel_neighbours(&self) -> &'a BTreeMap<IpAddr, Mac> {
+        self.host
+    }
+
+    /// Formats the network of the external port `port` for a message, as in "network blue".
+    pub(super) fn describe_network(&self, port: &str) -> Arc<str> {
         let mut routers = self.group.routers();
         match routers.find(|router| *router.external_port == *port) {
             Some(router) if router.network.is_none() => "the default network".into(),
@@ -108,7 +137,34 @@ pub struct Inspection<'a> {
     pub now: Now,
 }
 
-impl Inspection<'_> {
+impl<'a> Inspection<'a> {
+    /// Creates the inspection of an observed bridge, with no bindings, requests or attempts.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(
+        evidence: Evidence<'a>,
+        gateway: &'a Gateway,
+        own_addresses: &'a OwnAddresses,
+        now: Now,
+    ) -> Self {
+        Self {
+            evidence,
+            gateway,
+            bindings: None,
+            requests: None,
+            attempts: &[],
+            own: own_addresses,
+            mode: AgentMode::Observing,
+            stalled: Millis(0),
+            now,
+        }
+    }
+
+    /// This node's MACs, the Node objects, and any rival claims on its VIPs and EgressIPs.
+    pub(super) const fn own_addresses(&self) -> &'a OwnAddresses {
+        self.own
+    }
+
     /// Runs the detectors and returns the bridge's current findings.
     #[must_use]
     #[doc(hidden)]
@@ -123,8 +179,8 @@ impl Inspection<'_> {
         // These checks also replace or merge earlier findings, so their order matters.
         self.check_other_interfaces(&mut findings);
         self.check_routes(&mut findings);
-        self.merge_if_cut_off(&mut findings);
-        self.check_identity(&mut findings);
+        self.merge_if_routers_are_cut_off(&mut findings);
+        self.check_node_mac_and_addresses(&mut findings);
         findings.extend(self.check_mirror_limit());
         merge_by_cause(findings, |address| self.is_next_hop(address))
     }
@@ -207,6 +263,7 @@ impl Inspection<'_> {
     /// Whether at least `ms` milliseconds have elapsed after `since` or the last agent or
     /// ovs-vswitchd stall, whichever is later.
     pub(super) fn has_lasted(&self, since: Millis, ms: u64) -> bool {
-        self.now.at.since(since.max(self.stalled)) >= ms
+        let last_stall = self.stalled;
+        self.now.at.since(since.max(last_stall)) >= ms
     }
 }

@@ -19,6 +19,17 @@ pub struct KernelTable {
 }
 
 impl KernelTable {
+    /// Describes a table whose `gc_thresh3` is `capacity`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(family: &'static str, entries: u64, capacity: u64) -> Self {
+        Self {
+            family,
+            entries,
+            most: capacity,
+        }
+    }
+
     const fn capacity(&self) -> u64 {
         self.most
     }
@@ -198,11 +209,7 @@ mod tests {
             unresolved: host.unresolved,
         };
         KernelTableUse {
-            table: KernelTable {
-                family,
-                entries: total_entries,
-                most: 1_024,
-            },
+            table: KernelTable::new(family, total_entries, 1_024),
             host: Some(HostEntries {
                 counted: host.counted,
                 exempt: host.exempt,

@@ -12,7 +12,11 @@ impl Inspection<'_> {
         if count == 0 {
             return None;
         }
-        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
+        let networks = names(
+            missed
+                .iter()
+                .map(|port| self.evidence.describe_network(port)),
+        );
         let advice = match self.mode {
             AgentMode::Paused => "`neighsteer resume` steers this bridge again",
             AgentMode::StandingDown => {

@@ -49,7 +49,7 @@ fn merge_group(findings: &[Finding]) -> Vec<Finding> {
     let diagnosis = Diagnosis {
         subject: Scope::Many.into(),
         what: format!(
-            "{count} at the same time: {subjects}. The first: {}",
+            "{count} cases at the same time: {subjects}. The first: {}",
             first.diagnosis.what
         ),
         ..first.diagnosis.clone()

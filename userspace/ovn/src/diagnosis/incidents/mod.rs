@@ -34,7 +34,7 @@ mod tests;
 mod tracker;
 mod unrepaired;
 
-pub(super) use self::{affected::Scope, rate_limit::limits_family_of};
+pub(super) use self::{affected::Scope, rate_limit::meter_applies_to};
 
 pub use self::{
     affected::Affected,
@@ -56,11 +56,12 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use super::evidence::{
-    ArpResponder, BlindSpot, Destination, Destinations, HostInterfaces, HostTraffic, ProbeReplies,
+    ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostInterfaces, HostTraffic,
+    ProbeReplies,
 };
 pub use super::evidence::{
     Attempts, BindingTable, Bindings, Claim, FdbHistory, FdbKey, FdbSnapshot, InterfaceSenders,
-    NeighborTable, Neighbour, OwnAddresses, Rate, RequestCounts, RequestTable, SenderCounts,
+    NeighborTable, Neighbour, OwnAddresses, RequestCounts, RequestTable, SenderCounts,
     UplinkCounts, VlanAddress,
 };
 #[cfg(not(without_released))]

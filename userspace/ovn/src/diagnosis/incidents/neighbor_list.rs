@@ -116,7 +116,7 @@ impl Inspection<'_> {
             .iter()
             .flat_map(|mirror| mirror.pending_requests(now))
         {
-            let network = evidence.network(&port);
+            let network = evidence.describe_network(&port);
             requesters.entry(address).or_default().push(network);
         }
 
@@ -141,20 +141,20 @@ impl Inspection<'_> {
             let VlanAddress { vlan, address } = key;
             let is_gateway_vlan = vlan == gateway_vlan;
             let neighbour = table.get(key);
-            let rows = match &bindings {
+            let macs_by_port = match &bindings {
                 Some(bindings) if is_gateway_vlan => bindings.macs(address),
                 _ => Vec::new(),
             };
 
             // The current MAC is the latest claim, or failing that, the one in a router's row.
-            let source = rows
+            let source_mac = macs_by_port
                 .iter()
                 .find(|(port, _)| **port == group.source.external_port)
                 .map(|(_, mac)| *mac);
             let current_mac = neighbour
                 .and_then(|neighbour| neighbour.mac())
-                .or(source)
-                .or_else(|| rows.first().map(|(_, mac)| *mac));
+                .or(source_mac)
+                .or_else(|| macs_by_port.first().map(|(_, mac)| *mac));
 
             // Followers without a row use the shared lookup, so count them too.
             let shared_mac = if is_gateway_vlan {
@@ -164,26 +164,26 @@ impl Inspection<'_> {
             };
             let routers_with_any_mac = if shared_mac.is_some() {
                 // Every follower, plus the source router.
-                rows.len().max(group.followers.len() + 1)
+                macs_by_port.len().max(group.followers.len() + 1)
             } else {
-                rows.len()
+                macs_by_port.len()
             };
-            let mut routers_with_current_mac = rows
+            let mut routers_with_current_mac = macs_by_port
                 .iter()
                 .filter(|(_, row_mac)| Some(*row_mac) == current_mac)
                 .count();
             if shared_mac == current_mac {
-                let routers_using_shared_lookup = routers_with_any_mac - rows.len();
+                let routers_using_shared_lookup = routers_with_any_mac - macs_by_port.len();
                 routers_with_current_mac += routers_using_shared_lookup;
             }
 
-            let node = if is_gateway_vlan {
+            let node_mac = if is_gateway_vlan {
                 evidence.node_mac(address)
             } else {
                 None
             };
-            let host = if is_gateway_vlan {
-                evidence.host.get(&address).copied()
+            let host_mac = if is_gateway_vlan {
+                evidence.kernel_neighbours().get(&address).copied()
             } else {
                 None
             };
@@ -197,11 +197,11 @@ impl Inspection<'_> {
                 } else {
                     None
                 },
-                node,
+                node: node_mac,
                 claims: claims.map(|claim| self.listed_claim(claim)).collect(),
                 is_disputed: neighbour.is_some_and(|neighbour| neighbour.is_disputed(now.at)),
-                source,
-                host,
+                source: source_mac,
+                host: host_mac,
                 port: current_mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
                 routers: routers_with_current_mac,
                 others: routers_with_any_mac - routers_with_current_mac,
@@ -235,7 +235,9 @@ impl Inspection<'_> {
                 Some(Role::ThisNode)
             }
             gateway::Role::NextHop => Some(Role::NextHop),
-            _ if self.gateway.routes.get(address) == Some(NextHop::Node) => Some(Role::Node),
+            _ if self.gateway.next_hop_kinds.get(address) == Some(NextHop::Node) => {
+                Some(Role::Node)
+            }
             _ => self.evidence.node_mac(address).map(|_| Role::Node),
         }
     }

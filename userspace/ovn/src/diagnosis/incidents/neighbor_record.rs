@@ -44,7 +44,8 @@ impl Inspection<'_> {
                 .filter(|attempts| attempts.address == address);
             record.unanswered_packets = attempts.map(|attempts| attempts.count).max().unwrap_or(0);
 
-            // Answers to TCP SYNs and pings. Those that a next hop forwards count for it too.
+            // Answers to TCP SYNs and pings. For a next hop, include the answers that it forwarded
+            // from other hosts.
             let mut next_hop_macs = Vec::new();
             if self.is_next_hop(address) {
                 next_hop_macs.extend(record.sent_to.iter().copied());

@@ -4,7 +4,7 @@
 //! The uplink counters show which requests are sent and whether replies arrive. Since the host and
 //! all routers share one MAC, only the mirror's packet-ins can identify the requesting network.
 //!
-//! A "row" is a router's `MAC_Binding` row, and a `Series` is a run of requests for one address.
+//! A "row" is a router's `MAC_Binding` row, and a `RequestSeries` is a run of requests for one address.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     base::text::names,
-    diagnosis::evidence::{RequestHistory, Series, is_link_local},
+    diagnosis::evidence::{RequestHistory, RequestSeries, is_link_local},
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
@@ -26,7 +26,7 @@ pub(super) const REPLY_TIMEOUT_MS: u64 = 3_000;
 const MIN_REQUESTS: u64 = 3;
 /// How many polls of the eBPF counters must show new requests before `no-answer` is reported.
 const MIN_UNANSWERED_READINGS: u32 = 2;
-/// The same, for `answer-lost`.
+/// How many polls must show new requests before `answer-lost` is reported.
 const MIN_UNLEARNT_READINGS: u32 = 3;
 /// How long OVN is allowed to take to create a row from a reply, in ms.
 const LEARN_TIMEOUT_MS: u64 = 3_000;
@@ -40,8 +40,8 @@ pub(super) struct WaitingFollowers {
 
 impl WaitingFollowers {
     /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single
-    /// request may be a probe whose row has just aged out.
-    const fn is_repeated(&self) -> bool {
+    /// request proves nothing, because OVN may have sent it to refresh a row that has since expired.
+    const fn has_kept_requesting(&self) -> bool {
         self.longest_wait_ms > BUFFER_TIMEOUT_MS
     }
 }
@@ -51,8 +51,11 @@ impl Inspection<'_> {
     #[doc(hidden)]
     #[must_use]
     pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
-        let mirror = self.evidence.mirror.iter();
-        let awaited = mirror.flat_map(|mirror| mirror.pending_requests(self.now));
+        let awaited = self
+            .evidence
+            .mirror
+            .iter()
+            .flat_map(|mirror| mirror.pending_requests(self.now));
         self.requests
             .into_iter()
             .flat_map(RequestTable::unanswered_addresses)
@@ -79,9 +82,9 @@ impl Inspection<'_> {
         let scanned = self.check_scans(&waiting_by_address, findings);
         let Some(requests) = self.requests else {
             // No eBPF program is counting outgoing requests, so fall back to packet-ins.
-            let persistent = waiting_by_address
-                .iter()
-                .filter(|(address, waiting)| waiting.is_repeated() && !scanned.contains(address));
+            let persistent = waiting_by_address.iter().filter(|(address, waiting)| {
+                waiting.has_kept_requesting() && !scanned.contains(address)
+            });
             for (&address, waiting) in persistent {
                 let reply = self.neighbour(address).and_then(Neighbour::last_reply);
                 if reply.is_some_and(|at| self.now.at.since(at) < BUFFER_TIMEOUT_MS) {
@@ -107,7 +110,7 @@ impl Inspection<'_> {
             } else if let Some(series) = self.lost_replies(history, waiting) {
                 findings.push(self.answer_lost_finding(address, Some(series), waiting));
             } else {
-                findings.extend(self.check_mirrored(address, history, waiting));
+                findings.extend(self.unmirrored_finding(address, history, waiting));
             }
         }
     }
@@ -117,15 +120,15 @@ impl Inspection<'_> {
     fn indicates_packet_loss(
         &self,
         address: IpAddr,
-        series: &Series,
+        series: &RequestSeries,
         waiting: &WaitingFollowers,
     ) -> bool {
         let is_persistent = series.readings >= MIN_UNANSWERED_READINGS
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
 
-        // Routers that kept their rows do not resolve the address again, so recovery is only
-        // visible in their traffic.
+        // A router that still has a row sends no new request when the host comes back, so there is
+        // no reply to see. Check instead whether traffic to the host's MAC works again.
         let is_repaired = || {
             let mac = self.neighbour(address).and_then(Neighbour::mac);
             self.now.at.since(series.last) >= BUFFER_TIMEOUT_MS
@@ -134,12 +137,12 @@ impl Inspection<'_> {
         let is_unreachable = is_persistent && !is_repaired() && !self.gateway.is_service(address);
         is_unreachable
             && (self.is_next_hop(address)
-                || waiting.is_repeated()
-                || self.exceeds_probes(address, series))
+                || waiting.has_kept_requesting()
+                || self.has_more_requests_than_probes(address, series))
     }
 
     /// Whether there are more requests than OVN's periodic probes can account for.
-    fn exceeds_probes(&self, address: IpAddr, series: &Series) -> bool {
+    fn has_more_requests_than_probes(&self, address: IpAddr, series: &RequestSeries) -> bool {
         // ovn-controller probes a row at most once every 3/16 of the age threshold.
         let age_threshold = self
             .evidence
@@ -159,33 +162,41 @@ impl Inspection<'_> {
                 .saturating_add(period / 2)
                 .checked_div(period)
         });
-        let max_probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
+        let probing_routers = series.max_rows as u64;
+        let max_probes = rounds.map_or(0, |rounds| (rounds + 1) * probing_routers);
         // Leave out the first reading's requests, whose age is unknown.
         self.bindings.is_some() && series.requests - series.untimed_requests > max_probes
     }
 
     /// Finds requests that keep repeating despite being answered, because a router fails to create
     /// a row.
-    fn lost_replies(&self, history: &RequestHistory, waiting: &WaitingFollowers) -> Option<Series> {
-        let follower_series = if waiting.is_repeated() {
+    fn lost_replies(
+        &self,
+        history: &RequestHistory,
+        waiting: &WaitingFollowers,
+    ) -> Option<RequestSeries> {
+        let follower_series = if waiting.has_kept_requesting() {
             history.answered
         } else {
             None
         };
-        let mut series = [history.unlearnt, follower_series].into_iter().flatten();
-        series.find(|series| self.exceeds_learn_timeout(series))
+        let has_timed_out = |series: &RequestSeries| self.exceeds_learn_timeout(series);
+        history
+            .answered_without_row
+            .filter(has_timed_out)
+            .or_else(|| follower_series.filter(has_timed_out))
     }
 
     /// Whether the requests went on for longer than OVN needs to create a row, counting only the
     /// time since the agent or ovs-vswitchd last stalled.
-    fn exceeds_learn_timeout(&self, series: &Series) -> bool {
+    fn exceeds_learn_timeout(&self, series: &RequestSeries) -> bool {
         series.readings >= MIN_UNLEARNT_READINGS
-            && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
+            && series.last.since(series.started_at.max(self.stalled)) >= LEARN_TIMEOUT_MS
     }
 
     /// Reports `answer-lost` if another program steers replies to the source but does not mirror
     /// its row to any follower.
-    fn check_mirrored(
+    fn unmirrored_finding(
         &self,
         address: IpAddr,
         history: &RequestHistory,
@@ -195,11 +206,11 @@ impl Inspection<'_> {
             self.mode == AgentMode::StandingDown && self.exceeds_learn_timeout(series)
         })?;
         // A missing row can only be noticed if the rows of at least one follower are read.
-        let reads_followers =
+        let can_see_follower_rows =
             self.bindings?.routers_not_read() < self.evidence.group.followers.len();
         // OVN-Kubernetes uses static bindings rather than mirroring for node addresses.
-        let mut nodes = self.own.objects.others.iter();
-        if !reads_followers || nodes.any(|node| node.addresses.contains(&address)) {
+        let mut other_nodes = self.own_addresses().node_objects.others.iter();
+        if !can_see_follower_rows || other_nodes.any(|node| node.addresses.contains(&address)) {
             return None;
         }
 
@@ -220,11 +231,11 @@ impl Inspection<'_> {
     fn no_answer_finding(
         &self,
         address: IpAddr,
-        series: Option<Series>,
+        series: Option<RequestSeries>,
         waiting: &WaitingFollowers,
     ) -> Finding {
         let name = self.describe_address(address);
-        let sent = self.describe_requests(address, series, waiting);
+        let request_summary = self.describe_requests(address, series, waiting);
         let mut rows = self
             .bindings
             .map(|rows| rows.index().macs(address))
@@ -237,12 +248,14 @@ impl Inspection<'_> {
             "check that the host is up, and that its switch port is in this network";
         let (what, advice) = match (mac, self.describe_other_vlan(address)) {
             (_, Some(vlan)) => (
-                format!("{name} sends its frames {vlan}, but the gateway routers do not: {sent}"),
+                format!(
+                    "{name} sends its frames {vlan}, unlike the gateway routers: {request_summary}"
+                ),
                 "put the host's switch port in the same VLAN as this node's".to_owned(),
             ),
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
-                    "{name} does not answer, and {mac} is still its MAC on {}: {sent}",
+                    "{name} does not answer, and {mac} is still its MAC on {}: {request_summary}",
                     pluralise(rows.len(), "gateway router")
                 ),
                 format!(
@@ -254,11 +267,11 @@ impl Inspection<'_> {
                 ),
             ),
             (Some(mac), _) => (
-                format!("{name} does not answer any more; it was at {mac}: {sent}"),
+                format!("{name} does not answer any more; it was at {mac}: {request_summary}"),
                 check_host_advice.to_owned(),
             ),
             (None, _) => (
-                format!("no host answers for {name}: {sent}"),
+                format!("no host answers for {name}: {request_summary}"),
                 "check that the address is right, and that the host is up and in this network"
                     .to_owned(),
             ),
@@ -278,11 +291,11 @@ impl Inspection<'_> {
     fn answer_lost_finding(
         &self,
         address: IpAddr,
-        series: Option<Series>,
+        series: Option<RequestSeries>,
         waiting: &WaitingFollowers,
     ) -> Finding {
         let name = self.describe_address(address);
-        let sent = self.describe_requests(address, series, waiting);
+        let request_summary = self.describe_requests(address, series, waiting);
         let claim = self
             .neighbour(address)
             .and_then(|neighbour| neighbour.claims.first());
@@ -293,7 +306,7 @@ impl Inspection<'_> {
             (
                 format!(
                     "{name}{mac_suffix} only announces itself, and OVN creates no MAC binding \
-                     from announcements: {sent}"
+                     from announcements: {request_summary}"
                 ),
                 "have the host send a reply to the requester".to_owned(),
             )
@@ -301,7 +314,7 @@ impl Inspection<'_> {
             (
                 format!(
                     "{name}{mac_suffix} answers, but OVN creates no MAC binding from its \
-                     replies: {sent}"
+                     replies: {request_summary}"
                 ),
                 format!(
                     "`neighsteer why {} {address}` traces the reply",
@@ -335,10 +348,15 @@ impl Inspection<'_> {
     fn describe_requests(
         &self,
         address: IpAddr,
-        series: Option<Series>,
+        series: Option<RequestSeries>,
         waiting: &WaitingFollowers,
     ) -> String {
-        let networks = names(waiting.ports.iter().map(|port| self.evidence.network(port)));
+        let networks = names(
+            waiting
+                .ports
+                .iter()
+                .map(|port| self.evidence.describe_network(port)),
+        );
         let Some(series) = series else {
             return format!(
                 "requests have come from {networks} for {} s",
@@ -352,15 +370,19 @@ impl Inspection<'_> {
         };
         let requests = pluralise(series.requests, kind);
         let seconds = series.span_ms().div_ceil(1_000);
-        let sent = format!("this node has sent {requests} in {seconds} s");
+        let request_summary = format!("this node has sent {requests} in {seconds} s");
         if networks.is_empty() {
-            sent
+            request_summary
         } else {
-            format!("{sent}, for {networks}")
+            format!("{request_summary}, for {networks}")
         }
     }
 
-    fn request_figures(&self, series: Option<Series>, waiting: &WaitingFollowers) -> Figures {
+    fn request_figures(
+        &self,
+        series: Option<RequestSeries>,
+        waiting: &WaitingFollowers,
+    ) -> Figures {
         let figures = match series {
             Some(series) => Figures::new(series.requests, "requests"),
             None => Figures::new(waiting.ports.len(), "routers"),

@@ -29,10 +29,13 @@ impl Inspection<'_> {
     /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
     /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
     /// MAC or addresses.
-    pub(super) fn check_identity(&self, findings: &mut Vec<Finding>) {
+    pub(super) fn check_node_mac_and_addresses(&self, findings: &mut Vec<Finding>) {
         let group = self.evidence.group;
-        // `other_mac` is the host's MAC on the bridge, if it differs from the routers'.
-        for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {
+        for mac in group
+            .mismatched_host_mac()
+            .into_iter()
+            .chain([group.bridge_mac])
+        {
             let clones = self.find_clones(mac);
             if clones.addresses.is_empty() {
                 continue;
@@ -57,13 +60,8 @@ impl Inspection<'_> {
             !role.is_own() && role != Role::NoHost
         };
 
-        for node in self
-            .own
-            .objects
-            .others
-            .iter()
-            .filter(|node| node.mac == mac)
-        {
+        let other_nodes = &self.own_addresses().node_objects.others;
+        for node in other_nodes.iter().filter(|node| node.mac == mac) {
             // An object that also shares one of our addresses is just this machine under an old
             // name.
             if node.addresses.iter().all(|ip| is_foreign(*ip)) {
@@ -74,7 +72,8 @@ impl Inspection<'_> {
 
         // A switch may reflect our own frames, and we can only rule that out if an eBPF program
         // sees outgoing traffic.
-        if self.requests.is_none() {
+        let sees_outgoing_frames = self.requests.is_some();
+        if !sees_outgoing_frames {
             return clones;
         }
         for (key, neighbour) in self.neighbour_table().neighbours() {
@@ -82,8 +81,9 @@ impl Inspection<'_> {
             // Idle hosts rarely send ARP, so keep an older claim until the address is seen with a
             // different MAC.
             let was_received = claims().any(|claim| {
+                let is_incoming = claim.port.is_some();
                 !claim.is_proxied
-                    && claim.port.is_some()
+                    && is_incoming
                     && self.now.at.since(claim.last) < BINDING_AGE_MS
                     && (claim.is_recent(self.now.at) || neighbour.mac() == Some(mac))
             });
@@ -135,7 +135,7 @@ impl Inspection<'_> {
 
     fn check_disagreement(&self) -> Option<Finding> {
         let group = self.evidence.group;
-        let since = self.own.disagreed_since?;
+        let since = self.own_addresses().disagreed_since?;
         // Skip the grace period once the host has used its new MAC, since external hosts will have
         // learnt it.
         let has_sent = |mac: Mac| {
@@ -146,13 +146,13 @@ impl Inspection<'_> {
                 .flat_map(|neighbour| &neighbour.claims)
                 .any(|claim| claim.mac == mac && claim.is_recent(self.now.at))
         };
-        let is_due =
-            self.has_lasted(since, AGREEMENT_TIMEOUT_MS) || group.other_mac.is_some_and(has_sent);
-        if !is_due {
+        let should_report = self.has_lasted(since, AGREEMENT_TIMEOUT_MS)
+            || group.mismatched_host_mac().is_some_and(has_sent);
+        if !should_report {
             return None;
         }
 
-        let differences = disagreements(group, self.gateway, &self.own.objects);
+        let differences = disagreements(group, self.gateway, &self.own_addresses().node_objects);
         let mac = group.bridge_mac;
         let first = differences.first()?;
         let descriptions: Vec<_> = differences

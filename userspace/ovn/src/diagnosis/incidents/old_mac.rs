@@ -5,8 +5,8 @@ use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
 
 use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, advice};
 use crate::{
-    base::{text::names, time::Millis},
-    diagnosis::evidence::{BindingIndex, Neighbour, are_forwarders},
+    base::{text::names as format_list, time::Millis},
+    diagnosis::evidence::{BindingIndex, Neighbour, share_load_balancing_group},
     ids::Mac,
     mirroring::{mirror::Skip, statics::Failover},
     model::{constants::METER_RATE, gateway::Role},
@@ -28,7 +28,7 @@ impl Inspection<'_> {
         neighbour: &Neighbour,
         bindings: Option<&BindingIndex<'_>>,
     ) -> Option<Finding> {
-        // If no change was seen, count from the first frame of the newest claim.
+        // If no change was seen, use the time when the newest MAC first claimed the address.
         let changed_at = neighbour
             .changed
             .or_else(|| neighbour.claims.first().map(|newest| newest.first))?;
@@ -41,17 +41,17 @@ impl Inspection<'_> {
         let mac = holder.mac;
         let current_macs = LazyCell::new(|| neighbour.current_macs(self.now.at));
         let working_macs = LazyCell::new(|| self.working_macs(address, changed_at));
-        // Another MAC is not old if it is a forwarder of the same virtual router, is still in use
-        // by the neighbour, or still answers traffic.
+        // Another MAC is not old if it belongs to the same load-balancing gateway (e.g. GLBP), is
+        // still in use by the neighbour, or still answers traffic.
         let is_old = |other: Mac| {
             other != mac
-                && !are_forwarders(mac, other)
+                && !share_load_balancing_group(mac, other)
                 && !current_macs.contains(&other)
                 && !working_macs.contains(&other)
         };
 
-        let mac_in_kernel = self.evidence.host.get(&address).copied();
-        let stale_non_routers: Vec<_> = [
+        let mac_in_kernel = self.evidence.kernel_neighbours().get(&address).copied();
+        let stale_host_or_node: Vec<_> = [
             (mac_in_kernel, HOST),
             (self.evidence.node_mac(address), "its Node object"),
         ]
@@ -60,7 +60,7 @@ impl Inspection<'_> {
         .filter(|(stored_mac, _)| is_old(*stored_mac))
         .collect();
         let mut routers = bindings
-            .map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)))
+            .map(|rows| rows.macs_after_redirects(address, self.is_next_hop(address)))
             .unwrap_or_default();
 
         // The source also learns from ports that eBPF does not monitor, so a newer row with a MAC
@@ -101,7 +101,7 @@ impl Inspection<'_> {
                 self.stale_rows_effect(address, mac_in_kernel.is_some_and(is_old)),
                 self.stale_rows_advice(address, is_source_stale, has_only_solicited),
             )
-        } else if let Some((_, HOST)) = stale_non_routers.first() {
+        } else if let Some((_, HOST)) = stale_host_or_node.first() {
             (
                 format!("this node itself cannot reach {address}"),
                 format!(
@@ -109,7 +109,7 @@ impl Inspection<'_> {
                     self.evidence.group.bridge
                 ),
             )
-        } else if !stale_non_routers.is_empty() {
+        } else if !stale_host_or_node.is_empty() {
             // Only the Node object is stale.
             (
                 format!("gateway routers with a static binding cannot reach {address}"),
@@ -124,18 +124,18 @@ impl Inspection<'_> {
         let old_macs: BTreeSet<Mac> = routers
             .iter()
             .map(|(_, mac)| *mac)
-            .chain(stale_non_routers.iter().map(|(mac, _)| *mac))
+            .chain(stale_host_or_node.iter().map(|(mac, _)| *mac))
             .collect();
-        let stale_users = routers
+        let old_mac_users = routers
             .iter()
-            .map(|(port, _)| self.evidence.network(port))
-            .chain(stale_non_routers.iter().map(|(_, name)| (*name).into()));
+            .map(|(port, _)| self.evidence.describe_network(port))
+            .chain(stale_host_or_node.iter().map(|(_, name)| (*name).into()));
         let diagnosis = Diagnosis {
             what: format!(
                 "{} is at {mac}. Still using {}: {}",
                 self.describe_address(address),
-                names(&old_macs),
-                names(stale_users)
+                format_list(&old_macs),
+                format_list(old_mac_users)
             ),
             effect,
             advice,
@@ -151,8 +151,8 @@ impl Inspection<'_> {
 
     /// Whether `address` may have moved away from `mac` since the eBPF maps were read.
     ///
-    /// Redirects and rows change within milliseconds of an announcement, which the neighbour table
-    /// only counts at its next reading. Until then, the new MAC would look like the old one.
+    /// Redirects and rows change within milliseconds of an announcement, but the neighbour table is
+    /// only updated when the maps are next read. In between, correct rows would appear to be stale.
     pub(super) fn may_have_just_moved(
         &self,
         address: IpAddr,
@@ -178,8 +178,8 @@ impl Inspection<'_> {
         self.attempts
             .iter()
             .filter(|attempts| {
-                let was_answered = attempts.count == 0;
-                was_answered
+                let unanswered_packets = attempts.count;
+                unanswered_packets == 0
                     && attempts.last > since
                     && (attempts.address == address || is_next_hop && is_routed(attempts.address))
             })
@@ -188,7 +188,7 @@ impl Inspection<'_> {
     }
 
     pub(super) fn stale_rows_effect(&self, address: IpAddr, is_host_stale: bool) -> String {
-        if self.gateway.is_local && !is_host_stale {
+        if self.gateway.is_local_gateway_mode && !is_host_stale {
             format!(
                 "in local gateway mode pods leave through the host, so only EgressIP and \
                  external gateway traffic cannot reach {address}"
@@ -210,18 +210,18 @@ impl Inspection<'_> {
             .evidence
             .mirror
             .and_then(|mirror| mirror.skip_reason(address, self.now));
-        let are_requests_learnt = self.gateway.learns_from_requests_of(address);
+        let routers_learn_from_requests = self.gateway.learns_from_requests_of(address);
         let manual_fix = format!(
             "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host \
              announce its address ({}); --heal repairs the paths that are in use",
-            advice::announce_to_routers_command(address, are_requests_learnt)
+            advice::announce_to_routers_command(address, routers_learn_from_requests)
         );
         if skip_reason == Some(Skip::BadMac) {
-            return "a MAC of all zeros or all ones is not mirrored: give the host another one"
+            return "a MAC of all zeros or all ones is not mirrored: give the host a different MAC"
                 .to_owned();
         }
         // The agent corrects rows only from frames that OVN accepts.
-        if is_source_stale && !are_requests_learnt {
+        if is_source_stale && !routers_learn_from_requests {
             return manual_fix;
         }
         if is_source_stale && has_only_solicited {
@@ -249,7 +249,7 @@ impl Inspection<'_> {
                 format!(
                     "start the agent with {}: with this many networks, OVN's meter can stop an \
                      announcement from reaching some routers",
-                    if self.gateway.is_local {
+                    if self.gateway.is_local_gateway_mode {
                         "--heal"
                     } else {
                         "--steer, or at least with --heal"
@@ -277,8 +277,8 @@ impl From<Failover> for Diagnosis {
                 "{ip} answers at {wire_mac}, but not at {node_mac}, the MAC in its Node object"
             ),
             effect: format!(
-                "its static bindings have {wire_mac} until {node_mac} answers again or the object \
-                 changes"
+                "its static bindings have been switched to {wire_mac} until {node_mac} answers \
+                 again or the Node object changes"
             ),
             advice: "restart ovnkube-node on that node, which writes \
                 k8s.ovn.org/l3-gateway-config; if the node is down, another host has \

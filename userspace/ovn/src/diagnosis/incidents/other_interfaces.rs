@@ -19,18 +19,20 @@ impl Inspection<'_> {
     /// interfaces. Also replaces `silent-host` with `node-address-taken` if the neighbour may be
     /// sending its answers to such an interface.
     pub(super) fn check_other_interfaces(&self, findings: &mut Vec<Finding>) {
-        let interfaces = &self.own.interfaces;
-        let is_own = |mac: &Mac| interfaces.macs.contains_key(mac) || self.own.is_own_mac(*mac);
+        let interfaces = &self.own_addresses().interfaces;
+        let is_own =
+            |mac: &Mac| interfaces.macs.contains_key(mac) || self.own_addresses().is_own_mac(*mac);
         findings.retain(|finding| {
             let address = finding.diagnosis.subject.address();
-            let is_internal = matches!(finding.cause(), Cause::AddressDisputed | Cause::OldMac)
-                && address.is_some_and(|address| interfaces.addresses.contains(&address))
-                && finding
-                    .figures
-                    .iter()
-                    .flat_map(|figures| &figures.macs)
-                    .all(is_own);
-            !is_internal
+            let involves_only_this_host =
+                matches!(finding.cause(), Cause::AddressDisputed | Cause::OldMac)
+                    && address.is_some_and(|address| interfaces.addresses.contains(&address))
+                    && finding
+                        .figures
+                        .iter()
+                        .flat_map(|figures| &figures.macs)
+                        .all(is_own);
+            !involves_only_this_host
         });
 
         // A responder is another interface that answers ARP for the node's address.
@@ -68,16 +70,19 @@ impl Inspection<'_> {
     ) -> Finding {
         let ArpResponder { name, mac, .. } = responder;
         let bridge = &self.evidence.group.bridge;
-        let silent = names(hosts.iter().map(|host| self.describe_address(*host)));
+        let silent_hosts = names(hosts.iter().map(|host| self.describe_address(*host)));
         let diagnosis = Diagnosis {
             what: format!(
                 "this node's interface {name} ({mac}) also answers ARP for {node_address}, the \
-                 address of {bridge}, and nothing comes back to {bridge} from {silent}"
+                 address of {bridge}, and nothing comes back to {bridge} from {silent_hosts}"
             ),
             effect: format!(
                 "hosts that learn this MAC send the pods' packets to {name}, where they are lost"
             ),
-            advice: format!("{}; if the loss continues, check {silent}", advice(name)),
+            advice: format!(
+                "{}; if the loss continues, check {silent_hosts}",
+                advice(name)
+            ),
             ..self.new_diagnosis(Cause::NodeAddressTaken, node_address)
         };
         diagnosis.with_figures(Figures {

@@ -57,12 +57,14 @@ struct Drops {
     reads: u32,
     /// The meter's limit in packets per second, if known.
     rate: Option<u32>,
+    /// When the meter was last read before these drops began.
     since: Millis,
-    last: Millis,
+    /// When a read last showed new drops.
+    last_drop_at: Millis,
     /// Whether there are new drops that have not been reported yet.
     is_new: bool,
-    /// Whether these drops have already produced a finding.
-    is_reported: bool,
+    /// Whether these drops warrant a finding. Once set, this stays set until the count resets.
+    should_report: bool,
 }
 
 impl MeterHistory {
@@ -76,7 +78,7 @@ impl MeterHistory {
     ) {
         let previous_read_at = self.read_at.replace(now).unwrap_or(now);
         self.meters
-            .retain(|_, drops| drops.is_new || now.since(drops.last) < RESET_AFTER_MS);
+            .retain(|_, drops| drops.is_new || now.since(drops.last_drop_at) < RESET_AFTER_MS);
         for MeterDrops { meter, packets } in drops {
             // Skip `nd-ra-opts`. It limits router solicitations, which routers do not learn
             // neighbours from.
@@ -90,9 +92,9 @@ impl MeterHistory {
                     reads: before.map_or(0, |before| before.reads).saturating_add(1),
                     rate: rates.get(meter).copied(),
                     since: before.map_or(previous_read_at, |before| before.since),
-                    last: now,
+                    last_drop_at: now,
                     is_new: true,
-                    is_reported: before.is_some_and(|before| before.is_reported),
+                    should_report: before.is_some_and(|before| before.should_report),
                 };
                 self.meters.insert(meter.clone(), drops);
             }
@@ -110,41 +112,36 @@ impl MeterHistory {
     #[doc(hidden)]
     #[must_use]
     pub fn has_caused(&self, finding: &Finding) -> bool {
-        let subject = &finding.diagnosis.subject;
-        let addresses = finding
-            .figures
-            .iter()
-            .flat_map(|figures| &figures.addresses)
-            .copied()
-            .chain(subject.address());
+        let subject: &str = &finding.diagnosis.subject;
         self.meters
             .keys()
             .filter(|meter| !limits_requests(meter))
             .any(|meter| match finding.cause() {
-                Cause::RateLimit => **subject == **meter,
-                _ => {
-                    finding.has_stale_routers()
-                        && addresses
-                            .clone()
-                            .any(|address| limits_family_of(meter, address))
-                }
+                Cause::RateLimit => subject == meter.as_str(),
+                _ => finding.has_stale_routers() && limits_any_address_in(meter, finding),
             })
     }
 
-    /// Returns a finding for each meter with harmful drops since the last call. `busiest` is the
-    /// neighbour table for the bridge with the highest frame rate.
+    /// Returns a finding for each meter with harmful drops since the last call. `busiest_table` is
+    /// the neighbour table for the bridge with the highest frame rate.
     pub(crate) fn take_findings(
         &mut self,
         mode: AgentMode,
-        busiest: Option<&NeighborTable>,
+        busiest_table: Option<&NeighborTable>,
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (meter, drops) in &mut self.meters {
             let is_new = std::mem::take(&mut drops.is_new);
-            if is_new && drops.are_harmful(meter, busiest) {
+            if is_new && drops.are_harmful(meter, busiest_table) {
                 // Neither the routers' rows nor other findings are available here.
                 let unlearnt = None;
-                findings.push(drops.finding(meter, remedy(mode), busiest, unlearnt, &[]));
+                findings.push(drops.finding(
+                    meter,
+                    steering_advice(mode),
+                    busiest_table,
+                    unlearnt,
+                    &[],
+                ));
             }
         }
         findings
@@ -157,31 +154,34 @@ impl MeterHistory {
     pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
         let Some(busiest) = bridges
             .iter()
-            .max_by_key(|bridge| bridge.neighbour_table().rate().frames)
+            .max_by_key(|bridge| bridge.neighbour_table().frame_rate().frames)
         else {
             return self.take_findings(AgentMode::default(), None);
         };
         let table = Some(busiest.neighbour_table());
-        let remedy = match busiest.mode {
-            AgentMode::Observing if busiest.gateway.is_local => {
+        let advice_prefix = match busiest.mode {
+            AgentMode::Observing if busiest.gateway.is_local_gateway_mode => {
                 "in local gateway mode, only pods with an EgressIP or an external gateway need \
                  these MACs: for them, start the agent with --heal; "
             }
+            // With a single gateway router, steering would not reduce the load.
             AgentMode::Observing if busiest.evidence.group.followers.is_empty() => "",
-            mode => remedy(mode),
+            mode => steering_advice(mode),
         };
 
         let mut findings = Vec::new();
         for (meter, drops) in &mut self.meters {
             let limits_learning = !limits_requests(meter);
-            let is_due = std::mem::take(&mut drops.is_new)
-                || (limits_learning && busiest.now.at.since(drops.last) < ROW_CHECK_WINDOW_MS);
-            if !is_due || !drops.are_harmful(meter, table) {
+            let has_new_drops = std::mem::take(&mut drops.is_new);
+            let needs_assessment = has_new_drops
+                || (limits_learning
+                    && busiest.now.at.since(drops.last_drop_at) < ROW_CHECK_WINDOW_MS);
+            if !needs_assessment || !drops.are_harmful(meter, table) {
                 continue;
             }
 
             // `None` means that the impact on the routers' rows is unknown.
-            let by_bridge: Option<Vec<_>> = if limits_learning {
+            let unlearnt_by_bridge: Option<Vec<_>> = if limits_learning {
                 bridges
                     .iter()
                     .map(|bridge| bridge.unlearnt_addresses(meter, drops.since))
@@ -189,13 +189,19 @@ impl MeterHistory {
             } else {
                 None
             };
-            let unlearnt = by_bridge.map(|addresses| addresses.concat());
+            let unlearnt = unlearnt_by_bridge.map(|addresses| addresses.concat());
             let may_lack_macs = unlearnt
                 .as_ref()
                 .is_none_or(|addresses| !addresses.is_empty());
-            drops.is_reported |= drops.reads >= SUSTAINED_READS || may_lack_macs;
-            if drops.is_reported {
-                findings.push(drops.finding(meter, remedy, table, unlearnt.as_deref(), others));
+            drops.should_report |= drops.reads >= SUSTAINED_READS || may_lack_macs;
+            if drops.should_report {
+                findings.push(drops.finding(
+                    meter,
+                    advice_prefix,
+                    table,
+                    unlearnt.as_deref(),
+                    others,
+                ));
             }
         }
         findings
@@ -226,7 +232,7 @@ impl Inspection<'_> {
                 .count()
                 .saturating_sub(bindings.routers_not_read()),
         };
-        let waiting: BTreeSet<_> = self
+        let pending_addresses: BTreeSet<_> = self
             .evidence
             .mirror
             .iter()
@@ -240,28 +246,39 @@ impl Inspection<'_> {
             .filter(|(key, neighbour)| {
                 let address = key.address;
                 if neighbour.last_seen() < since
-                    || !limits_family_of(meter, address)
+                    || !meter_applies_to(meter, address)
                     || self.gateway.accepts(key.vlan, address).is_err()
                 {
                     return false;
                 }
 
-                let mut macs = rows.macs_on_wire(address, self.is_next_hop(address));
-                macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
-                let current = neighbour.current_macs(now);
+                let mut macs_by_port =
+                    rows.macs_after_redirects(address, self.is_next_hop(address));
+                macs_by_port.retain(|(port, _)| !self.gateway.is_bypassed(port));
+                let current_macs = neighbour.current_macs(now);
                 let has_replied = neighbour.claims.iter().any(|claim| {
+                    let first_seen_at = claim.first;
                     claim.last_answer.is_some_and(|at| at >= since)
-                        && self.has_lasted(claim.first, LEARN_MS)
+                        && self.has_lasted(first_seen_at, LEARN_MS)
                 });
-                let has_moved = neighbour
-                    .changed
-                    .or_else(|| Some(neighbour.holder()?.first))
-                    .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
-                let is_row_missing =
-                    has_replied && (macs.len() < expected_rows || waiting.contains(&address));
+                let mac_changed_at = neighbour.changed;
+                let mac_in_use_since = mac_changed_at.or_else(|| {
+                    let latest_claim = neighbour.holder()?;
+                    Some(latest_claim.first)
+                });
+                let had_time_to_propagate =
+                    mac_in_use_since.is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
+
+                // The neighbour replied, but a router has no row or is still waiting.
+                let is_row_missing = has_replied
+                    && (macs_by_port.len() < expected_rows || pending_addresses.contains(&address));
+
+                // A router still sends to a MAC that the neighbour no longer uses.
                 let may_have_just_moved = |mac| self.may_have_just_moved(address, mac, &rows);
-                let is_row_stale = has_moved
-                    && macs.iter().any(|(_, mac)| !current.contains(mac))
+                let is_row_stale = had_time_to_propagate
+                    && macs_by_port
+                        .iter()
+                        .any(|(_, mac)| !current_macs.contains(mac))
                     && !neighbour.mac().is_some_and(may_have_just_moved);
                 is_row_missing || is_row_stale
             });
@@ -270,7 +287,7 @@ impl Inspection<'_> {
 }
 
 /// Whether `meter` limits the protocol that resolves `address` (ARP for IPv4, NDP for IPv6).
-pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bool {
+pub(in crate::diagnosis) fn meter_applies_to(meter: &str, address: IpAddr) -> bool {
     let words: &[&str] = if address.is_ipv4() {
         &["arp"]
     } else {
@@ -279,52 +296,49 @@ pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bo
     words.iter().any(|word| has_word(meter, word))
 }
 
+/// Whether `meter` limits the protocol that resolves any of the addresses in `finding`.
+fn limits_any_address_in(meter: &str, finding: &Finding) -> bool {
+    finding
+        .figures
+        .iter()
+        .flat_map(|figures| &figures.addresses)
+        .copied()
+        .chain(finding.diagnosis.subject.address())
+        .any(|address| meter_applies_to(meter, address))
+}
+
 /// Returns advice for a meter that limits requests. It only refers to incidents that are present in
 /// `others`.
 fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
-    let is_same_family = |finding: &&Finding| {
-        finding
-            .figures
-            .iter()
-            .flat_map(|figures| &figures.addresses)
-            .copied()
-            .chain(finding.diagnosis.subject.address())
-            .any(|address| limits_family_of(meter, address))
-    };
     let causes = others
         .iter()
-        .filter(is_same_family)
+        .filter(|finding| limits_any_address_in(meter, finding))
         .map(|finding| finding.diagnosis.cause)
         .filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
-    // If several causes apply, name the one that sorts last.
-    causes.max().map_or_else(
-        || {
-            "pods have sent many packets at once to neighbours without a MAC binding; senders \
-             retry, so a single burst needs no action"
-                .to_owned()
-        },
-        |cause| {
-            format!(
-                "packets for unresolved addresses exhaust the meter: see the `{cause}` incident"
-            )
-        },
-    )
+    // `max` prefers `Scan` to `AnswerLost`, and `AnswerLost` to `NoAnswer`.
+    if let Some(cause) = causes.max() {
+        format!("packets for unresolved addresses exhaust the meter: see the `{cause}` incident")
+    } else {
+        "pods have sent many packets at once to neighbours without a MAC binding; senders \
+         retry, so a single burst needs no action"
+            .to_owned()
+    }
 }
 
 /// Returns advice for a meter that limits the frames routers learn from.
-fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String {
+fn advice_for_learning(advice_prefix: &str, busiest_table: Option<&NeighborTable>) -> String {
     let is_mostly_solicited =
-        busiest.is_some_and(|table| table.solicited_rate() * 2 > table.rate().frames);
+        busiest_table.is_some_and(|table| table.solicited_rate() * 2 > table.frame_rate().frames);
     let origin_note = if is_mostly_solicited {
         "most frames are replies to this node's own requests; "
     } else {
         ""
     };
-    format!("{remedy}{origin_note}`neighsteer top` shows the busiest senders")
+    format!("{advice_prefix}{origin_note}`neighsteer top` shows the busiest senders")
 }
 
 /// Returns an advice prefix explaining how the agent can reduce the load on a meter.
-const fn remedy(mode: AgentMode) -> &'static str {
+const fn steering_advice(mode: AgentMode) -> &'static str {
     match mode {
         AgentMode::Observing => {
             "steer this node (--steer): a frame then counts once instead of once per gateway \
@@ -350,12 +364,13 @@ fn has_word(meter: &str, word: &str) -> bool {
 }
 
 impl Drops {
-    /// Whether the drops cause packet loss for pods. Short bursts are often harmless, because the
-    /// fan-out also copies replies from known neighbours to routers that never requested them,
-    /// especially while OVN is probing its rows.
-    fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
+    /// Whether the drops are likely to cause packet loss for pods.
+    ///
+    /// Without steering, every router gets a copy of each reply, even if it sent no request. A short
+    /// burst often drops only such unneeded copies, especially while OVN probes known neighbours.
+    fn are_harmful(&self, meter: &str, busiest_table: Option<&NeighborTable>) -> bool {
         let has_many_new_neighbours =
-            || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
+            || busiest_table.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
         self.packets >= MIN_DROPS
             && (limits_requests(meter)
                 || self.packets >= MANY_DROPS
@@ -368,15 +383,16 @@ impl Drops {
     fn finding(
         &self,
         meter: &str,
-        remedy: &str,
-        busiest: Option<&NeighborTable>,
+        advice_prefix: &str,
+        busiest_table: Option<&NeighborTable>,
         unlearnt: Option<&[IpAddr]>,
         others: &[Finding],
     ) -> Finding {
-        let seconds = self.last.since(self.since).div_ceil(1_000).max(1);
-        let rate = self
+        let seconds = self.last_drop_at.since(self.since).div_ceil(1_000).max(1);
+        let rate_clause = self
             .rate
-            .map(|rate| format!(", which allows {} a second,", pluralise(rate, "packet")));
+            .map(|rate| format!(", which allows {} a second,", pluralise(rate, "packet")))
+            .unwrap_or_default();
         let (effect, advice) = if limits_requests(meter) {
             let effect = "each dropped packet came from a pod and should have triggered a \
                 request: first packets to new neighbours are lost in all networks";
@@ -395,15 +411,14 @@ impl Drops {
                     names(addresses)
                 ),
             };
-            (effect, advice_for_learning(remedy, busiest))
+            (effect, advice_for_learning(advice_prefix, busiest_table))
         };
         let diagnosis = Diagnosis {
             cause: Cause::RateLimit,
             bridge: None,
             subject: meter.into(),
             what: format!(
-                "OVN's meter {meter}{} dropped {} in {seconds} s",
-                rate.unwrap_or_default(),
+                "OVN's meter {meter}{rate_clause} dropped {} in {seconds} s",
                 pluralise(self.packets, "packet")
             ),
             effect,

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     base::text::names,
-    diagnosis::evidence::{RequestTable, Series},
+    diagnosis::evidence::{RequestSeries, RequestTable},
     model::constants::BUFFER_TIMEOUT_MS,
 };
 
@@ -35,8 +35,8 @@ impl Inspection<'_> {
         let is_unused_address = |address: &IpAddr| {
             self.neighbour(*address).is_none()
                 && !self.is_next_hop(*address)
-                && self.describe_other_vlan(*address).is_none()
-                && self.gateway.routes.get(*address).is_none()
+                && !self.is_on_other_vlan(*address)
+                && self.gateway.next_hop_kinds.get(*address).is_none()
                 && !self.gateway.is_service(*address)
         };
         for address in silent.into_iter().filter(is_unused_address) {
@@ -67,14 +67,13 @@ impl Inspection<'_> {
         if let Some(requests) = self.requests {
             // At the start and end of a scan, too few addresses are pending to qualify as a scan.
             // Avoid reporting them individually.
-            let is_part_of_scan = |series: Series| {
+            let ended_by_last_scan =
+                |series: RequestSeries| requests.last_scan.is_some_and(|at| series.last <= at);
+            let is_part_of_scan = |series: RequestSeries| {
+                // A scan does not keep requesting the same address for this long.
                 let is_still_requested = series.span_ms() > BUFFER_TIMEOUT_MS
                     && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
-                let never_had_row = series.max_rows == 0;
-                let last_scan = requests.last_sweep;
-                never_had_row
-                    && last_scan.is_some_and(|at| series.last <= at)
-                    && !is_still_requested
+                series.never_had_row() && ended_by_last_scan(series) && !is_still_requested
             };
             let scan_targets = requests
                 .targets()
@@ -97,17 +96,20 @@ impl Inspection<'_> {
         scanned
     }
 
+    fn is_on_other_vlan(&self, address: IpAddr) -> bool {
+        self.describe_other_vlan(address).is_some()
+    }
+
     /// Returns the addresses whose requests have timed out.
     fn timed_out_addresses(&self, waiting: &BTreeMap<IpAddr, WaitingFollowers>) -> Vec<IpAddr> {
         match self.requests {
             Some(requests) => {
                 // The mirror forgets who sent a request when OVN's buffer times out, so expire the
                 // address slightly before that.
-                let is_silent = |series: Series| {
-                    let first_age = self.now.at.since(series.since);
+                let is_silent = |series: RequestSeries| {
+                    let first_age = self.now.at.since(series.started_at);
                     let last_age = self.now.at.since(series.last);
-                    let never_had_row = series.max_rows == 0;
-                    never_had_row
+                    series.never_had_row()
                         && first_age >= REPLY_TIMEOUT_MS
                         && last_age < BUFFER_TIMEOUT_MS - EXPIRY_MARGIN_MS
                 };
@@ -127,7 +129,7 @@ impl Inspection<'_> {
 
     fn scan_finding(&self, port: Option<&Arc<str>>, addresses: &[IpAddr]) -> Finding {
         let sender = match (port, self.mode) {
-            (Some(port), _) => self.evidence.network(port),
+            (Some(port), _) => self.evidence.describe_network(port),
             (None, AgentMode::Steering { .. }) => "the default network or the host".into(),
             (None, _) => "this node".into(),
         };
@@ -148,7 +150,7 @@ impl Inspection<'_> {
                  network's router"
             }
             (AgentMode::Observing, _) => {
-                "find the scanning pod or process; an agent that steers names the network"
+                "find the scanning pod or process; with steering on, the agent names the network"
             }
             (AgentMode::Paused, _) => {
                 "find the scanning pod or process; after `neighsteer resume` the agent names the \

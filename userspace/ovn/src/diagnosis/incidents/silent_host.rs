@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
 use crate::{
     base::time::Millis,
-    diagnosis::evidence::{Attempts, BindingIndex, Neighbour, RETRY_MS},
+    diagnosis::evidence::{Attempts, BindingIndex, Claim, Neighbour, RETRY_MS},
     ids::Mac,
     model::gateway::Role,
 };
@@ -19,8 +19,8 @@ use crate::{
 const MIN_ATTEMPTS: u64 = 3;
 /// Minimum time from the first unanswered attempt to the last, in ms.
 const MIN_SPAN_MS: u64 = 2_900;
-/// The finding expires after this many ms without a new attempt. This plus [`QUIET_MS`] equals the
-/// gap after which the eBPF program starts a new series.
+/// The finding expires after this many ms without a new attempt. The incident closes [`QUIET_MS`]
+/// later, which is also when the eBPF program would start counting attempts afresh.
 const IDLE_MS: u64 = 12_000;
 /// A `silent-host` incident closes after this many ms without a finding. This is shorter than for
 /// other causes, because a single answer proves that connectivity is back.
@@ -65,7 +65,8 @@ impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that fails to answer TCP SYNs or pings and is not
     /// already in `findings`.
     pub(super) fn check_silent_hosts(&self, findings: &mut Vec<Finding>) {
-        let is_persistent = |series: &AttemptSeries| series.is_persistent(self.stalled);
+        let last_stall = self.stalled;
+        let is_persistent = |series: &AttemptSeries| series.is_persistent(last_stall);
         let mut persistent = self.recent_series().filter(is_persistent).peekable();
         if persistent.peek().is_none() {
             return;
@@ -123,8 +124,8 @@ impl Inspection<'_> {
         sums.into_values().chain(recent.map(AttemptSeries::new))
     }
 
-    /// Whether a firewall could explain the silence, i.e. these attempts have never been answered
-    /// but ARP or NDP shows that the host is up.
+    /// Whether a firewall could explain the silence, i.e. the host has never answered such
+    /// packets, but ARP or NDP shows that it is up.
     fn may_be_firewalled(&self, attempts: &Attempts) -> bool {
         let address = attempts.address;
         if attempts.has_answered || self.is_unresolved(address) {
@@ -135,8 +136,11 @@ impl Inspection<'_> {
         let mut claims = neighbour
             .into_iter()
             .flat_map(|neighbour| &neighbour.claims);
-        (last_request.is_some() && neighbour.and_then(Neighbour::last_reply).is_some())
-            || claims.any(|claim| claim.mac == attempts.mac && claim.last > attempts.first)
+        let was_resolved =
+            last_request.is_some() && neighbour.and_then(Neighbour::last_reply).is_some();
+        let shows_host_is_up =
+            |claim: &Claim| claim.mac == attempts.mac && claim.last > attempts.first;
+        was_resolved || claims.any(shows_host_is_up)
     }
 
     fn is_unresolved(&self, address: IpAddr) -> bool {
@@ -145,8 +149,8 @@ impl Inspection<'_> {
     }
 
     /// Returns the next hop used to reach a remote address if it has stopped forwarding. Since
-    /// egress is often blocked, attempts that have never been answered are only considered if the
-    /// hop also fails to answer ARP or NDP.
+    /// egress is often blocked, an address that has never answered only counts if the next hop
+    /// also fails to answer ARP or NDP.
     fn silent_next_hop(
         &self,
         attempts: &Attempts,
@@ -166,10 +170,11 @@ impl Inspection<'_> {
         let is_silent = if is_mac_silent(attempts) {
             attempts.has_answered || self.is_unresolved(hop)
         } else {
-            // The MAC may still be active because it serves the other address family, another next
-            // hop, or routers that still use it.
+            // The MAC still sends frames, but they may be for the other address family, for another
+            // next hop, or for other routers. So require further evidence against this next hop.
             attempts.has_answered
-                && (self.is_unresolved(hop) || self.displaced_replier(hop, attempts.mac).is_some())
+                && (self.is_unresolved(hop)
+                    || self.replier_displaced_by(hop, attempts.mac).is_some())
         };
         if is_silent { Some(hop) } else { None }
     }
@@ -196,8 +201,9 @@ impl Inspection<'_> {
     }
 
     /// Returns the MAC that last replied for a neighbour if it has since been displaced by `mac`,
-    /// which only sends requests. Returns `None` for a switch pair, where this is normal.
-    fn displaced_replier(&self, address: IpAddr, mac: Mac) -> Option<Mac> {
+    /// which only sends requests. Returns `None` if the MACs serve the address together, as
+    /// redundant switches or the members of a bond do.
+    fn replier_displaced_by(&self, address: IpAddr, mac: Mac) -> Option<Mac> {
         let neighbour = self.neighbour(address)?;
         if neighbour.same_host_macs(self.now.at).contains(&mac) {
             return None;
@@ -249,7 +255,8 @@ impl Inspection<'_> {
             .host
             .get(&address)
             .is_some_and(|kernel_mac| *kernel_mac != mac);
-        let effect = if self.gateway.is_local && kernel_has_other_mac {
+        let is_local_gateway_mode = self.gateway.is_local_gateway_mode;
+        let effect = if is_local_gateway_mode && kernel_has_other_mac {
             let is_host_stale = false;
             self.stale_rows_effect(address, is_host_stale)
         } else if self.is_next_hop(address) {
@@ -273,8 +280,8 @@ impl Inspection<'_> {
         } else {
             ("NDP", "an unsolicited neighbour advertisement")
         };
-        let other_reason = if destination == address || series.destinations > 1 {
-            "a new firewall rule looks the same".to_owned()
+        let caveat = if destination == address || series.destinations > 1 {
+            "a new firewall rule would cause the same symptoms".to_owned()
         } else {
             format!(
                 "if this node sends to no other remote address, the fault may be limited to \
@@ -293,23 +300,23 @@ impl Inspection<'_> {
                 ),
                 format!("the pods that send them cannot reach {address}"),
                 "no flow forwards packets from their network to a localnet pod or another port \
-                 of the same bridge: move one of the two to another node"
+                 of the same bridge: move the pod or its destination to another node"
                     .to_owned(),
             )
         } else if self.still_resolves(address, attempts) {
             (
                 format!(
-                    "{protocol} for {name} is answered, packets are not (MAC {mac}{used_by}): \
+                    "{protocol} for {name} is answered, but IP packets are not (MAC {mac}{used_by}): \
                      {sent}"
                 ),
                 format!("connections to {destinations} that worked before get no answer"),
                 format!(
                     "check that {address} is up and has a working link: a switch may answer \
                      {protocol} for it from a table ({protocol} suppression or proxying); \
-                     {other_reason}"
+                     {caveat}"
                 ),
             )
-        } else if let Some(replier) = self.displaced_replier(address, mac) {
+        } else if let Some(replier) = self.replier_displaced_by(address, mac) {
             (
                 format!(
                     "{name} answers no packets (MAC {mac}{used_by}): {sent}. That MAC has only \
@@ -330,7 +337,7 @@ impl Inspection<'_> {
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \
                      {protocol} is answered, and with which MAC; a host with a new MAC should \
-                     send {announcement}, unless the agent runs with --heal; {other_reason}"
+                     send {announcement}, unless the agent runs with --heal; {caveat}"
                 ),
             )
         };

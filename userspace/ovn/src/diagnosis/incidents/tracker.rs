@@ -72,8 +72,8 @@ impl Incidents {
         findings: impl IntoIterator<Item = Finding>,
         now: Now,
     ) -> Vec<Incident> {
-        let is_unchecked = |_: &Incident| false;
-        self.update_partly(findings, is_unchecked, now)
+        let never_unchecked = |_: &Incident| false;
+        self.update_partly(findings, never_unchecked, now)
     }
 
     /// Like [`update`](Self::update), but keeps an incident open if `is_unchecked` returns true for

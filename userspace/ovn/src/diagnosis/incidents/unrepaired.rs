@@ -13,7 +13,8 @@ const MAX_KEPT: usize = 8;
 #[derive(Clone, Debug)]
 struct KeptFinding {
     finding: Finding,
-    /// The time of the reading before the last lost packet. Only later traffic proves a repair.
+    /// When the last inspection before the most recent packet loss ran. Only traffic after this
+    /// time proves a repair.
     silent_from: Millis,
 }
 
@@ -21,7 +22,7 @@ struct KeptFinding {
 #[derive(Clone, Debug, Default)]
 pub struct Unrepaired {
     findings: BTreeMap<IpAddr, KeptFinding>,
-    last_reading: Millis,
+    last_inspection_at: Millis,
 }
 
 impl Unrepaired {
@@ -35,7 +36,7 @@ impl Unrepaired {
         findings: &mut Vec<Finding>,
     ) {
         let now = inspection.now.at;
-        let last_reading = std::mem::replace(&mut self.last_reading, now);
+        let last_inspection_at = std::mem::replace(&mut self.last_inspection_at, now);
         let mut previous = std::mem::take(&mut self.findings);
 
         // Remember the current findings. An unchanged count means that no more packets were lost.
@@ -57,7 +58,7 @@ impl Unrepaired {
             let has_room =
                 self.findings.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
-                let silent_from = unchanged.map_or(last_reading, |old| old.silent_from);
+                let silent_from = unchanged.map_or(last_inspection_at, |old| old.silent_from);
                 let kept = KeptFinding {
                     finding: finding.clone(),
                     silent_from,
@@ -76,11 +77,10 @@ impl Unrepaired {
             };
             // A finding without a MAC is for an address that never belonged to a host. It is not
             // restored, since that problem ends once pods stop using the address.
-            let is_silent = figures
-                .macs
-                .first()
-                .is_some_and(|mac| !destinations.has_answered(address, *mac, silent_from))
-                && inspection
+            let is_silent =
+                figures.macs.first().is_some_and(|mac| {
+                    !destinations.has_answered_since(address, *mac, silent_from)
+                }) && inspection
                     .neighbour(address)
                     .is_none_or(|neighbour| neighbour.last_seen() <= silent_from);
             let has_same_role = inspection.gateway.role(address).is_neighbor()

@@ -27,7 +27,7 @@ pub enum Read {
     Daemon(Daemon),
     /// Ports, plus the flows shared by all routers.
     Flows,
-    /// The next round-robin batch of traces and followers.
+    /// One round of traces and dumps of followers' flows. The rounds cover them in rotation.
     Traces,
 }
 
@@ -72,6 +72,12 @@ pub struct Cost {
 }
 
 impl Cost {
+    /// Charges for `count` more iterations of ovs-vswitchd's main loop.
+    #[doc(hidden)]
+    pub const fn add_loop_iterations(&mut self, count: usize) {
+        self.turns += count;
+    }
+
     /// Returns the cost of opening a connection and dumping `entries` entries.
     #[must_use]
     pub const fn for_dump(entries: usize) -> Self {

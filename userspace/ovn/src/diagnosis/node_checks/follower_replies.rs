@@ -1,6 +1,6 @@
 //! Detects replies that are dropped after crossing a follower's patch port (`frames-dropped`). On a
-//! steered bridge, traces from the uplink never reach a follower, so followers are traced
-//! separately from the integration bridge.
+//! steered bridge, traces from the uplink never reach a follower, so each follower gets its own
+//! trace, which starts on the integration bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use std::{
 
 use super::Subject;
 use crate::{
-    diagnosis::audit::{Fields, TrafficKind, Translation, probes},
+    diagnosis::audit::{Fields, TrafficKind, Translation, probes as sample_frames},
     ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
 };
@@ -46,11 +46,11 @@ pub(super) struct FollowerReplies {
 
 impl FollowerReplies {
     /// Starts a check and returns the replies to trace: any that were previously lost, plus the
-    /// next round-robin batch. `subject` is the bridge being checked.
-    pub(super) fn start_check(&mut self, subject: &Subject) -> Vec<FollowerReply> {
-        let followers = &subject.group.followers;
+    /// next round-robin batch.
+    pub(super) fn start_check(&mut self, checked_bridge: &Subject) -> Vec<FollowerReply> {
+        let followers = &checked_bridge.group.followers;
         let lost = &self.lost;
-        let mut frames = probes(&subject.group);
+        let mut frames = sample_frames(&checked_bridge.group);
         frames.retain(|(kind, _)| !kind.is_multicast());
         if lost.is_empty() {
             self.traced.clear();
@@ -76,7 +76,7 @@ impl FollowerReplies {
             .enumerate()
             .filter(|(index, router)| batch.contains(index) || lost.contains_key(&router.name))
             .filter_map(|(_, router)| {
-                let (bridge, port) = subject.names.peer_of(&router.patch_port)?;
+                let (bridge, port) = checked_bridge.names.peer_of(&router.patch_port)?;
                 Some(FollowerReply {
                     bridge,
                     port,
@@ -119,8 +119,8 @@ impl FollowerReplies {
                 .all(|visit| visit.to_controller == 0);
 
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
-        // Once a reply gets through, the remaining kinds may be skipped, so only keep losses for
-        // earlier kinds.
+        // The frames are traced in order, and tracing may stop at the first one that gets through.
+        // In that case, only the losses of the frames before it are still current.
         let earlier_kinds: Vec<_> = reply
             .frames
             .iter()
@@ -171,7 +171,7 @@ mod tests {
     };
 
     /// Builds a bridge with 20 followers by cloning the first follower on a recorded node.
-    fn subject() -> Subject {
+    fn checked_bridge() -> Subject {
         let mut group = Recorded::STEERED.topology().groups[0].clone();
         group.followers = (0..20)
             .map(|number| GatewayRouter {
@@ -184,11 +184,11 @@ mod tests {
 
     #[test]
     fn followers_are_traced_round_robin_in_batches_of_eight() {
-        let subject = subject();
+        let checked_bridge = checked_bridge();
         let mut replies = FollowerReplies::default();
         for expected in [0..8, 8..16, 16..20, 0..8] {
             let traced = replies
-                .start_check(&subject)
+                .start_check(&checked_bridge)
                 .into_iter()
                 .map(|reply| reply.router.parse::<u8>().unwrap());
             assert_eq!(traced.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
@@ -197,16 +197,17 @@ mod tests {
 
     #[test]
     fn loss_report_is_partial_until_all_followers_are_traced() {
-        let subject = subject();
+        let checked_bridge = checked_bridge();
         let mut traces = Traces::default();
         let dropped = Translation::parse("Datapath actions: drop\n");
         // Each check traces 8 more of the 20 followers.
         for (networks, is_partial) in [(8, true), (16, true), (20, false), (20, false)] {
-            for reply in traces.followers.start_check(&subject) {
+            for reply in traces.followers.start_check(&checked_bridge) {
                 traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
             }
+            let port_flags = None;
             let mut faults = Vec::new();
-            traces.add_faults(&subject, None, &mut faults);
+            traces.add_faults(&checked_bridge, port_flags, &mut faults);
             let [fault] = faults.try_into().unwrap();
             assert_eq!(fault.networks.len(), networks, "{fault}");
             assert_eq!(fault.what.contains("at least"), is_partial, "{fault}");
@@ -214,22 +215,25 @@ mod tests {
     }
 
     /// Simulates a check in which ARP replies are steered to the source and br-int drops them all.
-    fn with_all_replies_dropped(subject: &Subject) -> Traces {
-        let bridge = &subject.group.bridge;
-        let port = &subject.group.source.patch_port;
+    fn with_all_replies_dropped(checked_bridge: &Subject) -> Traces {
+        let bridge = &checked_bridge.group.bridge;
+        let port = &checked_bridge.group.source.patch_port;
         let steered = Translation::parse(&format!(
             "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority \
              {STEERING_PRIORITY}\n    output:{port}\n\nDatapath actions: drop\n"
         ));
-        let (probe, ..) = subject
-            .probes(&[], &[].into())
+        let no_flows = [];
+        let no_lost_probes = [].into();
+        let (probe, ..) = checked_bridge
+            .probes(&no_flows, &no_lost_probes)
             .into_iter()
             .find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp)
             .unwrap();
         let mut traces = Traces::default();
-        traces.insert(subject, probe, &steered, &[]);
+        let no_deliveries = [];
+        traces.insert(checked_bridge, probe, &steered, &no_deliveries);
         let dropped = Translation::parse("Datapath actions: drop\n");
-        for reply in traces.follower_replies(subject) {
+        for reply in traces.follower_replies(checked_bridge) {
             traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
         }
         traces
@@ -239,10 +243,15 @@ mod tests {
     fn source_loss_report_includes_affected_followers() {
         // The report lists the source, plus one batch of up to 8 followers.
         for (followers, networks, is_partial) in [(3, 1 + 3, false), (20, 1 + 8, true)] {
-            let mut subject = subject();
+            let mut checked_bridge = checked_bridge();
+            let port_flags = None;
             let mut faults = Vec::new();
-            subject.group.followers.truncate(followers);
-            with_all_replies_dropped(&subject).add_faults(&subject, None, &mut faults);
+            checked_bridge.group.followers.truncate(followers);
+            with_all_replies_dropped(&checked_bridge).add_faults(
+                &checked_bridge,
+                port_flags,
+                &mut faults,
+            );
             let [fault] = faults.try_into().unwrap();
             assert_eq!(fault.networks.len(), networks, "{fault}");
             assert_eq!(fault.what.contains("at least"), is_partial, "{fault}");
@@ -251,20 +260,25 @@ mod tests {
 
     #[test]
     fn single_check_reports_untraced_followers() {
-        let mut subject = subject();
-        let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
+        let mut checked_bridge = checked_bridge();
+        let note =
+            with_all_replies_dropped(&checked_bridge).untraced_followers(&checked_bridge.group);
         assert!(note.unwrap().contains("only 8 of 20 followers"));
-        assert_eq!(Traces::default().untraced_followers(&subject.group), None);
-        subject.group.followers.truncate(8);
-        let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
+        assert_eq!(
+            Traces::default().untraced_followers(&checked_bridge.group),
+            None
+        );
+        checked_bridge.group.followers.truncate(8);
+        let note =
+            with_all_replies_dropped(&checked_bridge).untraced_followers(&checked_bridge.group);
         assert_eq!(note, None);
     }
 
     #[test]
     fn loss_persists_until_cleared_by_new_trace() {
-        let subject = subject();
+        let checked_bridge = checked_bridge();
         let mut replies = FollowerReplies::default();
-        let reply = replies.start_check(&subject).remove(0);
+        let reply = replies.start_check(&checked_bridge).remove(0);
         let dropped = Translation::parse("Datapath actions: drop\n");
         for (kind, _) in &reply.frames {
             let is_lost = replies.insert(&reply, *kind, &dropped);
@@ -272,8 +286,8 @@ mod tests {
         }
         let (first_kind, _) = reply.frames[0];
         for _ in 0..3 {
-            assert_eq!(replies.start_check(&subject)[0].router, reply.router);
-            assert!(replies.is_lost(&subject.group.followers[0], first_kind));
+            assert_eq!(replies.start_check(&checked_bridge)[0].router, reply.router);
+            assert!(replies.is_lost(&checked_bridge.group.followers[0], first_kind));
         }
         let inconclusive = Translation::parse("");
         let is_lost = replies.insert(&reply, first_kind, &inconclusive);

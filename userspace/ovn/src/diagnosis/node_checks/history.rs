@@ -90,20 +90,24 @@ impl TrackedFault {
     /// Returns `true` if `finding` is an expected symptom of this fault.
     fn explains(&self, finding: &Finding) -> bool {
         let fault = &self.fault;
-        let other = &finding.diagnosis;
-        let is_on_other_bridge =
-            fault.bridge.is_some() && other.bridge.is_some() && fault.bridge != other.bridge;
-        if is_on_other_bridge || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
+        let diagnosis = &finding.diagnosis;
+        let is_on_other_bridge = fault.bridge.is_some()
+            && diagnosis.bridge.is_some()
+            && fault.bridge != diagnosis.bridge;
+        if is_on_other_bridge
+            || fault.is(Cause::LookupLimit)
+            || diagnosis.subject.is(Scope::ThisNode)
+        {
             return false;
         }
-        // A fault in only some networks explains nothing but their lost replies.
+        // If the fault is limited to some networks, its only symptom is lost replies.
         if !fault.networks.is_empty() {
-            return self.is_confirmed && other.cause == Cause::AnswerLost;
+            return self.is_confirmed && diagnosis.cause == Cause::AnswerLost;
         }
         let stops_forwarding = fault.bridge.is_some() || fault.subject == Daemon::Switch.name();
-        NOT_LEARNING.contains(&other.cause)
-            || finding.cause() == Cause::BfdDown
-            || (stops_forwarding && NOT_FORWARDING.contains(&other.cause))
+        NOT_LEARNING.contains(&diagnosis.cause)
+            || diagnosis.cause == Cause::BfdDown
+            || (stops_forwarding && NOT_FORWARDING.contains(&diagnosis.cause))
     }
 }
 
@@ -131,8 +135,8 @@ impl FaultHistory {
         began: Millis,
         ended: Millis,
     ) {
-        let is_unchecked = |_: &Fault| false;
-        self.update_partly(check, faults, is_unchecked, [began, ended]);
+        let never_unchecked = |_: &Fault| false;
+        self.update_partly(check, faults, never_unchecked, [began, ended]);
     }
 
     /// Like [`update`](Self::update), but for a check that only partly succeeded. Confirmed faults
@@ -216,11 +220,12 @@ impl FaultHistory {
         let entries = self.entries.iter().filter(|(key, _)| key.check == *check);
         let urgencies = entries.map(|(_, entry)| {
             if entry.fault.is(Cause::LookupLimit) {
-                // This fault can only clear when ports or flows change.
+                // This fault can only clear when ports or flows change, so wait for the timer.
                 Urgency::Timer
             } else if (entry.is_confirmed || entry.fault.certainty == Certainty::ExpectedAtStartup)
                 && entry.is_active()
             {
+                // A known fault may last a long time, so recheck it only as the read budget allows.
                 Urgency::Fault
             } else {
                 // The fault is new or has just cleared. It is suppressing symptoms, so recheck it

@@ -20,7 +20,7 @@ use crate::{
 
 const ROUTER: &str = Table::LogicalRouter.name();
 const ROUTE: &str = Table::StaticRoute.name();
-const POLICY: &str = "Copp";
+const COPP: &str = "Copp";
 const METER: &str = "Meter";
 const BAND: &str = "Meter_Band";
 
@@ -36,7 +36,7 @@ struct MeterRow {
 #[derive(Clone, Debug, Default)]
 pub struct Meters {
     /// `Copp` policies, keyed by router name.
-    routers: BTreeMap<Arc<str>, Vec<Uuid>>,
+    policies_by_router: BTreeMap<Arc<str>, Vec<Uuid>>,
     /// The protocol-to-meter mapping for each policy.
     policies: BTreeMap<Uuid, StringMap>,
     /// `Meter` rows, keyed by name.
@@ -57,7 +57,7 @@ impl Meters {
         MonitorRequest::new()
             .table(routes.filter(by_source))
             .table(TableRequest::new(ROUTER, ["name", "copp"]))
-            .table(TableRequest::new(POLICY, ["meters"]))
+            .table(TableRequest::new(COPP, ["meters"]))
             .table(TableRequest::new(METER, ["name", "unit", "bands"]))
             .table(TableRequest::new(BAND, ["rate", "burst_size"]))
     }
@@ -84,10 +84,11 @@ impl Meters {
         let read_u32 = |column| Ok(u32::try_from(row.integer(column)?).unwrap_or(u32::MAX));
         match table {
             ROUTER => {
-                self.routers.insert(row.string("name")?, row.uuids("copp")?);
+                self.policies_by_router
+                    .insert(row.string("name")?, row.uuids("copp")?);
             }
             ROUTE => self.is_local_gateway |= is_local_gateway_route(row)?,
-            POLICY => {
+            COPP => {
                 self.policies.insert(uuid, row.string_map("meters")?);
             }
             METER => {
@@ -124,7 +125,9 @@ impl Meters {
         addresses: &[IpAddr],
     ) -> Setup {
         // Skip routers that were created after we read the database.
-        let router_policies: Vec<_> = routers.filter_map(|name| self.routers.get(name)).collect();
+        let router_policies: Vec<_> = routers
+            .filter_map(|name| self.policies_by_router.get(name))
+            .collect();
         let meters = addresses.iter().map(|address| {
             let meter = match address {
                 IpAddr::V4(_) if self.are_assumed => Meter::Packets {
@@ -152,20 +155,23 @@ impl Meters {
 
     /// Returns the most restrictive meter for `protocol` across the routers' policies.
     fn tightest_meter(&self, router_policies: &[&Vec<Uuid>], protocol: &str) -> Meter {
-        let bands: Option<Vec<_>> = router_policies
+        if router_policies.is_empty() {
+            return Meter::NotRead;
+        }
+        let bands_per_policy: Option<Vec<_>> = router_policies
             .iter()
             .copied()
             .flatten()
             .map(|policy| self.bands_of(*policy, protocol))
             .collect();
-        match bands {
-            Some(bands) if !router_policies.is_empty() => bands
-                .into_iter()
-                .flatten()
-                .min_by_key(|band| band.capacity())
-                .unwrap_or(Meter::Unlimited),
-            _ => Meter::NotRead,
-        }
+        let Some(bands_per_policy) = bands_per_policy else {
+            return Meter::NotRead;
+        };
+        bands_per_policy
+            .into_iter()
+            .flatten()
+            .min_by_key(|band| band.capacity())
+            .unwrap_or(Meter::Unlimited)
     }
 
     /// Returns the bands that limit `protocol`, or `None` if they are unreadable or not measured in

@@ -13,15 +13,13 @@ use crate::{
     },
 };
 
-/// Builds two requests per address family: the one a neighbour first sends to all hosts, and the
-/// unicast one it uses to refresh its cache.
+/// Builds two requests per address family: a neighbour's initial broadcast or multicast request,
+/// and the unicast request that refreshes its cache.
 #[must_use]
 pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
-    let messages = [
-        (Message::ArpRequest, true),
-        (Message::NeighborSolicitation, false),
-    ];
-    let requests = messages.into_iter().filter_map(|(message, is_ipv4)| {
+    let messages = [Message::ArpRequest, Message::NeighborSolicitation];
+    let requests = messages.into_iter().filter_map(|message| {
+        let is_ipv4 = matches!(message, Message::ArpRequest);
         let node = group
             .node_addresses
             .iter()
@@ -60,15 +58,15 @@ struct RequestCopy {
 #[must_use]
 pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
     let mut bridge_lookups = 0;
-    let mut copies = Vec::new();
+    let mut copies: Vec<RequestCopy> = Vec::new();
     let mut deliveries = deliveries.iter();
     for visit in &translation.visits {
         let lookups = visit.steps.len();
-        match (visit.depth, copies.last_mut()) {
+        match visit.depth {
             // The request on the external bridge.
-            (0, _) => bridge_lookups += lookups,
+            0 => bridge_lookups += lookups,
             // A copy of the request on the integration bridge.
-            (1, _) => {
+            1 => {
                 // A copy that gets no further than its first lookup has no entry in `deliveries`.
                 let delivery = if lookups > 1 { deliveries.next() } else { None };
                 copies.push(RequestCopy {
@@ -78,7 +76,7 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
                 });
             }
             // That copy's reply, back on the external bridge.
-            (2, Some(copy)) => copy.lookups += lookups,
+            2 if let Some(copy) = copies.last_mut() => copy.lookups += lookups,
             // The flood of that reply.
             _ => {}
         }
@@ -101,19 +99,17 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
     let router_copies = copies
         .iter()
         .filter(|copy| copy.is_for_router || copy.is_cut_off);
-    // Two copies don't imply a fan-out, since both may be for the source.
+    // Two copies don't imply a fan-out, since the source can get one from an explicit output and
+    // another from the flood by `NORMAL`.
     let is_fanned_out = router_copies.count() > 2;
-    let networks_left = if is_fanned_out {
+    let spare_routers = if is_fanned_out {
         RESUBMIT_LIMIT
             .saturating_sub(resubmits)
             .checked_div(lookups_per_router)
     } else {
         None
     };
-    Cost {
-        resubmits,
-        room: networks_left,
-    }
+    Cost::new(resubmits, spare_routers)
 }
 
 #[cfg(test)]
@@ -157,6 +153,9 @@ mod tests {
         let lookups_per_copy = 3;
         let resubmits = 1 + 3 * lookups_per_copy;
         assert_eq!(cost.resubmits, resubmits);
-        assert_eq!(cost.room, Some((4_096 - resubmits) / lookups_per_copy));
+        assert_eq!(
+            cost.spare_routers(),
+            Some((4_096 - resubmits) / lookups_per_copy)
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Detects mismatches between ovnkube-node's flows and the ports on a bridge, and reports them as
 //! `stale-flows` or `port-missing`.
 //!
-//! "Manager" in `MANAGER_COOKIE` and `ManagerSigns` means ovnkube-node. Its fan-out flow copies
-//! frames for the bridge's MAC to every router's patch port.
+//! "Manager" in `MANAGER_COOKIE` and `ManagerBehaviours` means ovnkube-node. Its fan-out flow
+//! copies frames for the bridge's MAC to every router's patch port.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use crate::{
         topology::{BridgeGroup, GatewayRouter, Topology},
     },
     openflow::{Action, Flow, InstalledFlow, Match, Port},
-    steering::plan::{MANAGER_COOKIE, ManagerSigns},
+    steering::plan::{MANAGER_COOKIE, ManagerBehaviours},
 };
 
 const OMITTED_PORT_EFFECT: &str =
@@ -80,8 +80,8 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let bridge = &group.bridge;
     let source_port = Some(group.source.ofport.into());
     let flows = installed.iter().map(|installed| &installed.flow);
-    // Ignore our ARP, NDP and redirect flows. Keep the `--flows complete` catch-alls, since they
-    // replace flows written by ovnkube-node.
+    // Ignore our ARP, NDP and redirect flows. Keep our flows that match any protocol: with
+    // `--flows complete`, they replace flows written by ovnkube-node.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
 
     // Every router should have the same kinds of egress flow as the source.
@@ -104,7 +104,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let mut faults: Vec<_> = blocked_port_fault(subject).into_iter().collect();
     faults.extend(stale_uplink_fault(subject, &source_flows));
 
-    let ovnkube_flows = ManagerSigns::from_flows(installed);
+    let ovnkube_flows = ManagerBehaviours::from_flows(installed);
     // ovnkube-node writes the fan-out and egress flows together, so any router in the fan-out
     // should have egress flows too.
     let lacks_egress = |port: OfPort| {
@@ -161,7 +161,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
 ///
 /// Rebuilding the databases renumbers every patch port, and ovnkube-node exits when the default
 /// network's port number changes. After restarting, it first installs flows for that network only.
-fn is_ovnkube_starting(group: &BridgeGroup, flows: &ManagerSigns) -> bool {
+fn is_ovnkube_starting(group: &BridgeGroup, flows: &ManagerBehaviours) -> bool {
     if !group.is_default_bridge() || group.followers.is_empty() {
         return false;
     }
@@ -170,7 +170,7 @@ fn is_ovnkube_starting(group: &BridgeGroup, flows: &ManagerSigns) -> bool {
         return false;
     }
     // Either every port number is stale, or only the default network has flows so far.
-    is_omitted(&group.source) || flows.routers_outside(group).is_empty()
+    is_omitted(&group.source) || flows.fan_out_ports_outside(group).is_empty()
 }
 
 /// Reports an uplink or patch port that has the no-receive or no-forward flag.
@@ -260,8 +260,8 @@ struct KnownPort {
 }
 
 /// Remembers each bridge's uplink and each router's patch port so that their removal can be
-/// detected. The topology isn't enough for this: it skips objects with missing ports just as it
-/// skips healthy but unsupported layouts.
+/// detected. The topology alone cannot distinguish a missing port from an unsupported layout,
+/// because it skips the bridge or router in both cases.
 #[derive(Clone, Debug, Default)]
 pub struct KnownPorts {
     /// Keyed by bridge name for uplinks, and by router name for patch ports.
@@ -286,7 +286,7 @@ impl KnownPorts {
             .filter(|bridge| skipped.contains(&bridge.name))
         {
             if let Some(uplink) = bridge.external_ids.get("bridge-uplink") {
-                self.record(&bridge.name, &bridge.name, uplink, None);
+                self.record_uplink(&bridge.name, uplink);
             }
         }
         let faults = if self.ports.is_empty() {
@@ -297,7 +297,7 @@ impl KnownPorts {
 
         // Remember the working ports for the next check.
         for group in &topology.groups {
-            self.record(&group.bridge, &group.bridge, group.uplink_name(), None);
+            self.record_uplink(&group.bridge, group.uplink_name());
             if group.is_egress_gateway {
                 continue;
             }
@@ -312,6 +312,10 @@ impl KnownPorts {
             }
         }
         faults
+    }
+
+    fn record_uplink(&mut self, bridge: &Arc<str>, uplink: &Arc<str>) {
+        self.record(bridge, bridge, uplink, None);
     }
 
     /// Remembers the port `name` on `bridge`. For an uplink, `object` is the bridge and `network`

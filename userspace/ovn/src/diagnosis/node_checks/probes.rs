@@ -72,15 +72,15 @@ impl Subject {
     /// from the source and one follower.
     ///
     /// One follower is normally enough because they all have equivalent flows. Others are included
-    /// only if their requests are in `lost` or a foreign flow in `installed` matches their port.
+    /// only if their requests are in `undelivered_probes` or a foreign flow in `installed` matches their port.
     #[must_use]
     pub fn probes(
         &self,
         installed: &[InstalledFlow],
-        lost: &BTreeSet<Probe>,
+        undelivered_probes: &BTreeSet<Probe>,
     ) -> Vec<(Probe, OfPort, Fields)> {
         let group = &self.group;
-        let senders = self.request_senders(installed, lost);
+        let senders = self.request_senders(installed, undelivered_probes);
 
         // Frames arriving on the uplink.
         let localnet_vlans: BTreeSet<_> = self
@@ -122,11 +122,13 @@ impl Subject {
             let Some(&ip) = node_addresses.find(|ip| ip.is_ipv4() == is_ipv4) else {
                 continue;
             };
-            // `answer` only supplies the sender's addresses and the VLAN.
             let request = NeighbourMessage {
                 message,
                 to: neighbour_of(ip),
-                ..NeighbourMessage::answer(group, ip, group.bridge_mac)
+                mac: group.bridge_mac,
+                ip,
+                node_mac: group.bridge_mac,
+                vlan: group.gateway_vlan,
             };
             let Ok(frame) = request.to_frame() else {
                 continue;
@@ -147,14 +149,22 @@ impl Subject {
     }
 
     /// Returns the patch ports of the routers whose requests should be traced.
-    fn request_senders(&self, installed: &[InstalledFlow], lost: &BTreeSet<Probe>) -> Vec<OfPort> {
+    fn request_senders(
+        &self,
+        installed: &[InstalledFlow],
+        undelivered_probes: &BTreeSet<Probe>,
+    ) -> Vec<OfPort> {
         let mut suspect_ports: BTreeSet<_> = installed
             .iter()
             .map(|installed| &installed.flow)
             .filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE)
             .filter_map(|flow| flow.matches.in_port)
             .collect();
-        suspect_ports.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
+        suspect_ports.extend(
+            undelivered_probes
+                .iter()
+                .filter_map(|probe| probe.router.map(Port::from)),
+        );
 
         let ports = || self.group.routers().map(|router| router.ofport);
         let suspects = ports()

@@ -32,11 +32,11 @@ impl Resubmits {
     /// Returns `true` if usage is at least 80% of the limit but has not reached it.
     #[must_use]
     pub const fn is_near_limit(&self) -> bool {
-        self.left > 0 && is_near(self.used)
+        self.left > 0 && is_near_resubmit_limit(self.used)
     }
 }
 
-pub(super) const fn is_near(used: usize) -> bool {
+pub(super) const fn is_near_resubmit_limit(used: usize) -> bool {
     need::is_near(used, RESUBMIT_LIMIT)
 }
 

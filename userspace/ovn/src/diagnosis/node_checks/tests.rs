@@ -19,7 +19,7 @@ const AFTER_GRACE_SECS: u64 = 18;
 const LONG_GRACE_SECS: u64 = 300;
 
 /// Builds a bridge with the uplink on port 1, the source on port 2 and followers on ports 3 and 4.
-fn subject() -> Subject {
+fn example_bridge() -> Subject {
     let keep_defaults = |_: &mut Network| {};
     let no_localnet_ports = [];
     let node = Node::with_two_followers(keep_defaults, no_localnet_ports);
@@ -41,8 +41,8 @@ fn finding(cause: Cause) -> Finding {
     .into()
 }
 
-/// Records `fault` and returns the causes that end up being reported, starting from `answer-lost`
-/// and `no-answer` findings.
+/// Records `fault` on a node that also has an `answer-lost` and a `no-answer` finding, and returns
+/// the causes that are reported. A finding is suppressed if it is only a symptom of the fault.
 fn reported_causes(
     history: &mut FaultHistory,
     incidents: &Incidents,
@@ -176,9 +176,9 @@ fn recorded_nodes_pass_port_checks() {
         assert_eq!(KnownPorts::default().check(&topology, &rows), []);
         for group in &topology.groups {
             let observed = node.observed(&plan(group, gates, Install::Overlay));
-            let subject = Subject::new(group, &rows);
-            assert_eq!(port_faults(&subject, &observed.flows), []);
-            assert_eq!(subject.localnets.len(), group.secondary.len());
+            let bridge = Subject::new(group, &rows);
+            assert_eq!(port_faults(&bridge, &observed.flows), []);
+            assert_eq!(bridge.localnets.len(), group.secondary.len());
         }
     }
 }
@@ -192,7 +192,7 @@ fn stale_port_numbers_are_reported() {
             "cookie=0xdeff105, priority=100, ip, in_port=2, actions=output:{uplink}
              cookie=0xdeff105, priority=10, dl_dst={BRIDGE_MAC}, actions=output:2,output:3,output:{follower},output:77"
         );
-        port_faults(&subject(), &parse_dump(&flows).unwrap())
+        port_faults(&example_bridge(), &parse_dump(&flows).unwrap())
             .iter()
             .map(ToString::to_string)
             .collect::<String>()
@@ -206,7 +206,7 @@ fn stale_port_numbers_are_reported() {
     assert!(fault_text(first_follower, second_follower).contains("stale port number 3"));
     assert!(fault_text(uplink, unused_port).contains("lack the patch port (4)"));
     assert!(
-        port_faults(&subject(), &[])[0]
+        port_faults(&example_bridge(), &[])[0]
             .what
             .contains("no ovnkube-node flow")
     );
@@ -214,8 +214,8 @@ fn stale_port_numbers_are_reported() {
 
 #[test]
 fn reports_network_headroom_and_warns_at_80_percent() {
-    let subject = subject();
-    let deliveries: Vec<_> = subject
+    let bridge = example_bridge();
+    let deliveries: Vec<_> = bridge
         .group
         .followers
         .iter()
@@ -236,9 +236,11 @@ fn reports_network_headroom_and_warns_at_80_percent() {
             over_limit: lookups > 4_096,
             ..Translation::default()
         };
-        let (probe, ..) = subject.probes(&[], &[].into())[0];
-        traces.insert(&subject, probe, &translation, &deliveries);
-        let resubmits = traces.resubmits(&subject).unwrap();
+        let no_flows = [];
+        let no_lost_probes = [].into();
+        let (probe, ..) = bridge.probes(&no_flows, &no_lost_probes)[0];
+        traces.insert(&bridge, probe, &translation, &deliveries);
+        let resubmits = traces.resubmits(&bridge).unwrap();
         (
             resubmits.left,
             resubmits.networks_left,
@@ -248,6 +250,7 @@ fn reports_network_headroom_and_warns_at_80_percent() {
     // 80% of 4,096 is 3,276.8. The rest is enough for 16 more networks at 50 lookups each.
     assert_eq!(headroom(3_276), (4_096 - 3_276, Some(16), false));
     assert_eq!(headroom(3_277), (4_096 - 3_277, Some(16), true));
+    // Usage that exceeds the limit no longer counts as near it.
     assert_eq!(headroom(4_120), (0, Some(0), false));
 }
 
@@ -282,7 +285,8 @@ fn only_relevant_flow_changes_invalidate_traces() {
         (&[normal, arp], true),
         (&[arp, normal], false),
     ] {
-        traces.invalidate_if_changed(&parse_dump(&flows.join("\n")).unwrap(), &[]);
+        let no_ports = [];
+        traces.invalidate_if_changed(&parse_dump(&flows.join("\n")).unwrap(), &no_ports);
         assert_eq!(
             std::mem::take(&mut traces.are_outdated),
             is_outdated,
@@ -293,8 +297,8 @@ fn only_relevant_flow_changes_invalidate_traces() {
 
 #[test]
 fn startup_drop_flow_has_five_minute_grace_period() {
-    let subject = subject();
-    for (cookie, advice, second) in [
+    let bridge = example_bridge();
+    for (cookie, advice_prefix, grace_secs) in [
         // The cookie of the drop flow that ovnkube-node installs during startup.
         ("0x305", "wait", LONG_GRACE_SECS),
         ("0xbad", "they match the flow", AFTER_GRACE_SECS),
@@ -303,24 +307,33 @@ fn startup_drop_flow_has_five_minute_grace_period() {
             "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, \
              cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
         );
-        let (request, ..) = subject
-            .probes(&[], &[].into())
+        let no_flows = [];
+        let no_lost_probes = [].into();
+        let (request, ..) = bridge
+            .probes(&no_flows, &no_lost_probes)
             .into_iter()
             .find(|(probe, ..)| probe.router.is_some())
             .unwrap();
         let mut traces = Traces::default();
         let mut faults = Vec::new();
-        traces.insert(&subject, request, &Translation::parse(&trace), &[]);
-        traces.add_faults(&subject, None, &mut faults);
+        let no_deliveries = [];
+        traces.insert(
+            &bridge,
+            request,
+            &Translation::parse(&trace),
+            &no_deliveries,
+        );
+        let port_flags = None;
+        traces.add_faults(&bridge, port_flags, &mut faults);
         let [fault] = faults.try_into().unwrap();
-        assert!(fault.advice.starts_with(advice), "{fault}");
+        assert!(fault.advice.starts_with(advice_prefix), "{fault}");
         let mut history = FaultHistory::default();
         let incidents = Incidents::default();
         let reported = (0..400).step_by(CHECK_INTERVAL_SECS).find(|second| {
             reported_causes(&mut history, &incidents, *second, Some(fault.clone()))
                 .contains("frames-dropped")
         });
-        assert_eq!(reported, Some(second));
+        assert_eq!(reported, Some(grace_secs));
     }
 }
 
@@ -353,6 +366,7 @@ fn incident_stays_open_while_input_is_unreadable() {
     let failed = "not checked: the MAC bindings (refused)";
     for (second, error, open_count, expected_text) in [
         (2, Some("refused"), 2, failed),
+        // `flood` closes, because only `old-mac` depends on the MAC bindings.
         (600, Some("refused"), 1, failed),
         (602, None, 1, ""),
         (612, None, 0, ""),
@@ -374,7 +388,7 @@ fn incident_stays_open_while_input_is_unreadable() {
 }
 
 #[test]
-fn incident_stays_open_when_stall_resets_evidence() {
+fn incident_stays_open_after_agent_or_switch_stalls() {
     let mut incidents = Incidents::default();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     for (second, last_stall_second, open_count) in [
@@ -399,7 +413,7 @@ fn incident_stays_open_when_stall_resets_evidence() {
 #[test]
 fn database_rebuild_is_distinguished_from_single_stale_port() {
     for (outputs, needs_restart) in [
-        // All patch ports have been renumbered.
+        // A database rebuild has renumbered all patch ports.
         ("output:12,output:13,output:14", false),
         // Only the default network has flows so far.
         ("output:2", false),
@@ -409,7 +423,7 @@ fn database_rebuild_is_distinguished_from_single_stale_port() {
         let flow = format!(
             "cookie=0xdeff105, table=0, priority=10,dl_dst={BRIDGE_MAC} actions={outputs},NORMAL"
         );
-        let fault = port_faults(&subject(), &parse_dump(&flow).unwrap()).remove(0);
+        let fault = port_faults(&example_bridge(), &parse_dump(&flow).unwrap()).remove(0);
         assert_eq!(fault.advice.contains("restart"), needs_restart, "{fault}");
         let mut history = FaultHistory::default();
         for (second, is_open) in [(0, false), (60, needs_restart), (LONG_GRACE_SECS + 1, true)] {

@@ -13,7 +13,7 @@ use super::{
     Fault, Probe, Resubmits, Subject,
     fault::{ADVERTISEMENTS, ARP_REPLIES, Certainty, format_networks, network_names},
     follower_replies::{FollowerReplies, FollowerReply},
-    resubmits::{is_near, vlan_suffix},
+    resubmits::{is_near_resubmit_limit, vlan_suffix},
 };
 use crate::{
     diagnosis::{
@@ -90,6 +90,7 @@ impl TraceSummary {
 pub struct Traces {
     summaries: BTreeMap<Probe, TraceSummary>,
     next_sequence_number: u64,
+    /// The separately traced replies to each follower.
     pub(super) followers: FollowerReplies,
     /// A hash of the flows and flags at the last check.
     bridge_hash: Option<u64>,
@@ -159,14 +160,14 @@ impl Traces {
             .filter_map(|action| action.strip_prefix("output:"))
             .collect();
 
-        // The probe's MAC is new to every router, so a reply should trigger a packet-in. We can't
-        // verify that past conntrack, where traces omit port names.
-        let must_learn = !probe.kind.is_multicast()
-            && !translation.over_limit
-            && translation.datapath_actions.len() == 1;
+        // No router knows the probe's MAC, so a reply only counts if the router learns from it.
+        // This cannot be checked after conntrack recirculates, as the trace then omits port names.
+        let has_no_recirculation = translation.datapath_actions.len() == 1;
+        let requires_learning =
+            !probe.kind.is_multicast() && !translation.over_limit && has_no_recirculation;
         let reached: BTreeSet<_> = deliveries
             .iter()
-            .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn))
+            .filter(|delivery| !delivery.cut_off && (delivery.learns || !requires_learning))
             .map(|delivery| &delivery.port)
             .collect();
         let output_step = steps.iter().find(|step| has_output(step));
@@ -278,7 +279,7 @@ impl Traces {
         let is_steered = summary.is_steered
             || probe.kind.is_multicast() && self.summaries.values().any(|other| other.is_steered);
         // `routers` yields the source first.
-        let receiver_count = if is_steered && probe.router.is_none() {
+        let receiver_count = if is_steered && is_from_uplink(probe) {
             1
         } else {
             usize::MAX
@@ -312,7 +313,7 @@ impl Traces {
     fn uplink_traces(&self) -> impl DoubleEndedIterator<Item = (&Probe, &TraceSummary)> {
         self.summaries
             .iter()
-            .filter(|(probe, _)| probe.router.is_none())
+            .filter(|(probe, _)| is_from_uplink(**probe))
     }
 
     /// Finds the first frame whose fan-out misses routers because of the resubmit limit, and
@@ -362,7 +363,7 @@ impl Traces {
             } else {
                 Vec::new()
             },
-            advice: is_near(used).then(|| summary.advice()),
+            advice: is_near_resubmit_limit(used).then(|| summary.advice()),
         })
     }
 
@@ -379,12 +380,12 @@ impl Traces {
             .min()
     }
 
-    /// Appends faults found in the traces and `flags`, skipping losses already explained by an
+    /// Appends faults found in the traces and `no_flood`, skipping losses already explained by an
     /// entry in `faults`.
     pub fn add_faults(
         &self,
         subject: &Subject,
-        flags: Option<&FollowerNoFlood>,
+        no_flood: Option<&FollowerNoFlood>,
         faults: &mut Vec<Fault>,
     ) {
         let group = &subject.group;
@@ -414,7 +415,7 @@ impl Traces {
             } else {
                 // Steered replies only reach the source, so merge in the separate follower traces.
                 let mut is_partial = false;
-                if summary.is_lost_behind_patch && probe.router.is_none() {
+                if summary.is_lost_behind_patch && is_from_uplink(probe) {
                     let failing_followers: Vec<_> = group
                         .followers
                         .iter()
@@ -430,8 +431,8 @@ impl Traces {
                 }
 
                 // Skip routers whose loss is explained by a no-flood flag or a port fault.
-                let blocking_flags = flags
-                    .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
+                let blocking_flags = no_flood
+                    .filter(|flags| is_from_uplink(probe) && flags.traffic.contains(&probe.kind));
                 affected.retain(|router| {
                     let is_explained = blocking_flags
                         .is_some_and(|flags| flags.ofports.contains(&router.ofport))
@@ -453,7 +454,7 @@ impl Traces {
                 faults.push(fault);
             }
         }
-        if let Some(flags) = flags {
+        if let Some(flags) = no_flood {
             faults.push(Fault::from_no_flood(group, flags));
         }
     }
@@ -539,7 +540,7 @@ fn localnet_flood_fault(
     summary: &TraceSummary,
     routers: Vec<&GatewayRouter>,
 ) -> Option<Fault> {
-    if probe.router.is_some() || !summary.is_localnet_flood() {
+    if !is_from_uplink(probe) || !summary.is_localnet_flood() {
         return None;
     }
     let bridge = &subject.group.bridge;
@@ -572,6 +573,10 @@ fn localnets_on(subject: &Subject, vlan: Option<u16>) -> Vec<String> {
         .filter(|(_, localnet_vlan)| *localnet_vlan == vlan)
         .map(|(network, _)| network.clone())
         .collect()
+}
+
+const fn is_from_uplink(probe: Probe) -> bool {
+    probe.router.is_none()
 }
 
 fn has_output(step: &Step) -> bool {

@@ -13,7 +13,8 @@ use crate::{
 /// incident.
 const RECOVERY_MS: u64 = 10_000;
 
-/// Recovery time after a stall. This covers the slowest finding to detect, plus a few samples.
+/// How long incidents stay open after a stall. This gives even the slowest check time to detect its
+/// fault again, with a few samples to spare.
 const STALL_RECOVERY_MS: u64 = 15_000;
 
 /// A source of data about a bridge.
@@ -161,8 +162,8 @@ impl Unchecked {
             // Uplinks that never have an eBPF program attached are reported by `BlindSpot` instead.
             let has_outlasted_grace =
                 outage.last_failure.since(outage.since) >= GRACE_MS && *input != Input::Counters;
-            // For the same reason, missing counters only matter to incidents last seen
-            // before the outage.
+            // An incident that was seen during the outage was detected without the counters, so it
+            // does not need them.
             let is_needed = |open: &Incident| {
                 depends_on(open, key) && (*input != Input::Counters || open.seen < outage.since)
             };

@@ -22,10 +22,9 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     } else {
         None
     };
-    let worst_frame_cost = worst.as_ref().map(|worst| Cost {
-        resubmits: worst.used,
-        room: worst.networks_left.or(estimated_headroom),
-    });
+    let worst_frame_cost = worst
+        .as_ref()
+        .map(|worst| Cost::new(worst.used, worst.networks_left.or(estimated_headroom)));
     let localnet_flood = worst.filter(|worst| !worst.localnets.is_empty());
     Load {
         routers: subject.group.routers().count(),
@@ -34,7 +33,8 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
         observed: subject.observed,
         is_partial: false,
         frames: worst_frame_cost,
-        // Localnet ports also receive the request, and would dominate its resubmit count.
+        // A request for the node's address also reaches the localnet ports, which would dominate
+        // its resubmit count.
         node_request: if localnet_flood.is_none() {
             traces.node_request
         } else {
@@ -45,47 +45,45 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     }
 }
 
-/// Returns the highest resubmit count among the probes, the audit's traces and the bypasses, along
-/// with the lowest headroom among the probes and the bypasses.
-fn worst_cost(worst_probe: Cost, audit_traces: &[Lookups], bypasses: &[Lookups]) -> Cost {
-    let Cost {
-        resubmits: probe_resubmits,
-        room: probe_headroom,
-    } = worst_probe;
-    let resubmit_counts = audit_traces.iter().chain(bypasses).map(|trace| {
+/// Combines `base_cost` with further traces, keeping the highest resubmit count and the lowest
+/// headroom. `audit_traces` affect only the resubmit count.
+fn worst_cost(base_cost: Cost, audit_traces: &[Lookups], service_requests: &[Lookups]) -> Cost {
+    let resubmit_counts = audit_traces.iter().chain(service_requests).map(|trace| {
         if trace.over_limit {
             RESUBMIT_LIMIT
         } else {
+            // A count equal to the limit would mark this trace as over the limit.
             trace.lookups.min(RESUBMIT_LIMIT - 1)
         }
     });
-    // Divide the remaining resubmits by the cost per router.
-    let bypass_headrooms = bypasses.iter().filter_map(|trace| {
+    // Divide the remaining resubmits by the cost per router, which is `lookups / routers`.
+    // Multiplying first avoids rounding that cost.
+    let service_headrooms = service_requests.iter().filter_map(|trace| {
         let resubmits_left = RESUBMIT_LIMIT.saturating_sub(trace.lookups);
         (resubmits_left * trace.routers).checked_div(trace.lookups)
     });
-    Cost {
-        resubmits: resubmit_counts.fold(probe_resubmits, usize::max),
-        room: bypass_headrooms.chain(probe_headroom).min(),
-    }
+    Cost::new(
+        resubmit_counts.fold(base_cost.resubmits, usize::max),
+        service_headrooms.chain(base_cost.spare_routers()).min(),
+    )
 }
 
-/// Computes the verdict for a bridge. `bypasses` holds the traced requests for service addresses,
-/// which bypass the steering flows.
+/// Computes the verdict for a bridge. `service_requests` holds the traced requests for service
+/// addresses, which bypass the steering flows.
 #[must_use]
 pub fn verdict(
     audit: &BridgeAudit,
     traced: Option<(&Subject, &Traces)>,
-    bypasses: &[Lookups],
+    service_requests: &[Lookups],
 ) -> Verdict<String> {
     let mut load = traced.map_or_else(Load::default, |(subject, traces)| load(subject, traces));
 
-    let worst_probe = load.frames.unwrap_or_default();
-    let cost = worst_cost(worst_probe, &audit.lookups, bypasses);
-    let Cost { room: headroom, .. } = cost;
+    let base_cost = load.frames.unwrap_or_default();
+    let cost = worst_cost(base_cost, &audit.lookups, service_requests);
+    let headroom = cost.spare_routers();
     load.frames = if cost.resubmits > 0 { Some(cost) } else { None };
     load.is_steered = Some(audit.steered);
-    if cost.resubmits > worst_probe.resubmits {
+    if cost.resubmits > base_cost.resubmits {
         // The localnet flood is no longer the most expensive frame.
         load.localnet_advice = None;
     }
@@ -107,15 +105,12 @@ pub fn verdict(
         need.summary += ", except for the fan-out in the findings, which was not traced";
         need.reasons.clear();
     }
-    Verdict {
-        limit,
-        resubmits: load.frames.map(|cost| cost.resubmits),
-        room: if limit == Limit::Over {
-            Some(0)
-        } else {
-            headroom
-        },
-        description: format!("{} {need}", audit.bridge),
-        need: Some(need),
-    }
+    let resubmits = load.frames.map(|cost| cost.resubmits);
+    let spare_networks = if limit == Limit::Over {
+        Some(0)
+    } else {
+        headroom
+    };
+    let description = format!("{} {need}", audit.bridge);
+    Verdict::new(limit, resubmits, spare_networks, description, need)
 }

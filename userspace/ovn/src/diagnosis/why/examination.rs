@@ -41,12 +41,12 @@ impl Evidence<'_> {
 
         // No-flood flags can cause a stale row, which stops the checks early, so make sure they are
         // mentioned.
-        if let Some(flags) = &self.no_flood
+        if let Some(no_flood) = &self.no_flood
             && checks
                 .iter()
-                .all(|check| check.found != flags.description())
+                .all(|check| check.found != no_flood.description())
         {
-            checks.push(Part::Answer.note(flags.to_string()));
+            checks.push(Part::Answer.note(no_flood.to_string()));
         }
         checks.extend(self.lease_note());
         checks.extend(self.probe_changes_note());
@@ -54,7 +54,7 @@ impl Evidence<'_> {
     }
 
     /// Returns the neighbour's MAC from the probe reply, or from the agent if no probe was sent.
-    pub(super) fn mac(&self) -> Option<Mac> {
+    pub(super) fn actual_mac(&self) -> Option<Mac> {
         self.wire.mac(self.gateway)
     }
 
@@ -96,7 +96,8 @@ impl Evidence<'_> {
                  traffic{source_clause}"
             ));
         };
-        let (table, mac_after_probe) = match (static_row, self.shared) {
+        let shared_lookup_mac = self.shared;
+        let (table, mac_after_probe) = match (static_row, shared_lookup_mac) {
             (Some(_), _) => ("Static_MAC_Binding", None),
             (None, Some(_)) => (
                 "shared lookup of the source's MAC_Binding",
@@ -104,7 +105,7 @@ impl Evidence<'_> {
             ),
             (None, None) => ("MAC_Binding", self.after[ROUTER]),
         };
-        let Some(actual_mac) = self.mac().filter(|actual_mac| *actual_mac != mac) else {
+        let Some(actual_mac) = self.actual_mac().filter(|actual_mac| *actual_mac != mac) else {
             return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
         };
         if self.redirected.get(&mac) == Some(&actual_mac) {
@@ -163,7 +164,7 @@ impl Evidence<'_> {
             && reply_reaches_router
             && self.no_flood.is_none();
         let is_agent_passive = matches!(self.agent, Agent::Absent | Agent::Observing);
-        let routers_with_new_mac = self.current_routers;
+        let routers_with_new_mac = self.routers_with_current_mac;
         let suggests_meter_drops = has_fan_out && ip.is_ipv4() && routers_with_new_mac > 0;
         let remedy = if is_agent_passive && suggests_meter_drops {
             format!(
@@ -225,7 +226,7 @@ impl Evidence<'_> {
                     comma_separated(ports)
                 ),
                 "no flow takes this network's packets to a localnet pod or another port of \
-                 the same bridge: move one of the two to another node",
+                 the same bridge: move the pod or its destination to another node",
             );
         }
         if let Some(masquerade_ip) = self.egress.untranslated {
@@ -266,23 +267,25 @@ impl Evidence<'_> {
         let reaches_source = reply.source && !reply.is_over_limit;
         // Without a static FDB entry, `NORMAL` sends the reply to wherever it last saw the MAC
         // that the host and the routers share.
-        let follows_learnt_fdb_entry = reply.is_switched && !reply.is_pinned;
+        let follows_learnt_fdb_entry = reply.hits_normal() && !reply.is_pinned;
         let has_binding = self.bound_mac().is_some() || self.after[ROUTER].is_some();
-        let blocks_reply = |flags: &&FollowerNoFlood| {
+        let blocks_reply = |no_flood: &&FollowerNoFlood| {
             reaches_source
                 && !reaches_router
                 && self.neighbor.is_ipv6()
-                && flags.traffic.contains(&TrafficKind::UnicastNa)
+                && no_flood.traffic.contains(&TrafficKind::UnicastNa)
         };
-        if let Some(flags) = self.no_flood.as_ref().filter(blocks_reply) {
-            return Part::Answer.failed(flags.description(), flags.advice());
+        if let Some(no_flood) = self.no_flood.as_ref().filter(blocks_reply) {
+            return Part::Answer.failed(no_flood.description(), no_flood.advice());
         }
 
         // Describe a working path. Doubtful and broken paths return early.
-        let found = match reply.steering {
+        let description = match reply.steering {
             _ if reaches_router => format!("its replies reach {router}"),
             Steering::Ours if reaches_source => {
-                format!("its replies reach {source}, and {router} after it sends a request")
+                format!(
+                    "its replies reach {source}, and they also reach {router} after it sends a request"
+                )
             }
             Steering::Theirs
                 if reaches_source
@@ -307,20 +310,23 @@ impl Evidence<'_> {
             Steering::Incomplete
                 if reaches_source && self.agent == Agent::Steering && !self.is_standing_down =>
             {
-                let found = format!(
+                let description = format!(
                     "its replies reach {source}, and the agent has not yet added the flows of \
                      {router}"
                 );
-                return Part::Answer
-                    .unknown(found, "run this command again, and see `neighsteer status`");
+                return Part::Answer.unknown(
+                    description,
+                    "run this command again, and see `neighsteer status`",
+                );
             }
             Steering::None if follows_learnt_fdb_entry && !reply.is_over_limit => {
-                let found = "its replies go to the port that last used the shared MAC".to_owned();
+                let description =
+                    "its replies go to the port that last used the shared MAC".to_owned();
                 return if has_binding {
-                    Part::Answer.note(found)
+                    Part::Answer.note(description)
                 } else {
                     Part::Answer.unknown(
-                        found,
+                        description,
                         self.steer_advice("no flow delivers replies to the routers"),
                     )
                 };
@@ -330,14 +336,16 @@ impl Evidence<'_> {
 
         if !has_binding && self.awaits_learning() {
             Part::Answer.unknown(
-                format!("{found}, but the reply to the probe did not create a MAC_Binding row"),
+                format!(
+                    "{description}, but the reply to the probe did not create a MAC_Binding row"
+                ),
                 "check that ovn-controller is running and is connected, and look in \
                  `neighsteer incidents` for a meter that drops replies",
             )
         } else if matches!(self.wire, OnWire::NotProbed { .. }) {
-            Part::Answer.ok(found.replacen("its replies reach", "a reply would reach", 1))
+            Part::Answer.ok(description.replacen("its replies reach", "a reply would reach", 1))
         } else {
-            Part::Answer.ok(found)
+            Part::Answer.ok(description)
         }
     }
 
@@ -420,7 +428,7 @@ impl Evidence<'_> {
         let changes = macs_by_router
             .into_iter()
             .filter_map(|(router, old, after)| {
-                if old == after || after != self.mac() {
+                if old == after || after != self.actual_mac() {
                     return None;
                 }
                 let new = after?;

@@ -1,7 +1,7 @@
 //! Checks whether the bridge's FDB had the neighbour on the correct port before the probe was sent.
 //!
-//! The FDB is the bridge's MAC learning table. It only matters for *switched* packets, which are
-//! those that hit the `NORMAL` action.
+//! The FDB is the bridge's MAC learning table. It only matters for packets that hit the `NORMAL`
+//! action.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ impl Evidence<'_> {
         if let Some((problem, advice)) = self.group.describe_mac_mismatch() {
             return Part::Forwarding.failed(format!("{bridge}: {problem}"), advice);
         }
-        let Some(mac) = self.mac().or(self.bound_mac().map(|(mac, _)| mac)) else {
+        let Some(mac) = self.actual_mac().or(self.bound_mac().map(|(mac, _)| mac)) else {
             return Part::Forwarding.note(format!(
                 "the MAC of {ip} is unknown, so it cannot be looked up on {bridge}"
             ));
@@ -30,7 +30,8 @@ impl Evidence<'_> {
             .map(|port| &port.name)
             .chain(&self.group.other_ports)
             .chain([self.group.uplink_name()]);
-        match &self.port {
+        let fdb_port = &self.port;
+        match fdb_port {
             Some(port) if external_ports.any(|name| name == port) => {
                 Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
             }
@@ -45,14 +46,14 @@ impl Evidence<'_> {
     /// Returns the old and new ports if the probe reply arrived on a different port from the one in
     /// the FDB.
     fn port_change(&self) -> Option<(&Arc<str>, &Arc<str>)> {
-        let before = self.port_before.as_ref()?;
-        let current = if self.is_behind_uplink {
+        let old_port = self.port_before.as_ref()?;
+        let new_port = if self.is_behind_uplink {
             self.group.uplink_name()
         } else {
             self.port.as_ref()?
         };
-        if before != current {
-            Some((before, current))
+        if old_port != new_port {
+            Some((old_port, new_port))
         } else {
             None
         }
@@ -62,24 +63,29 @@ impl Evidence<'_> {
     fn check_stale_entry(&self, mac: Mac) -> Option<Check> {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
-        let (before, current) = self.port_change()?;
-        let is_localnet = self.group.secondary.iter().any(|port| port.name == *before);
+        let (old_port, new_port) = self.port_change()?;
+        let is_localnet = self
+            .group
+            .secondary
+            .iter()
+            .any(|port| port.name == *old_port);
         let port_prefix = if is_localnet {
             "the localnet port "
         } else {
             ""
         };
-        let found = format!(
-            "the FDB of {bridge} had {mac} on {port_prefix}{before}, but {ip} answers from behind \
-             {current}"
+        let description = format!(
+            "the FDB of {bridge} had {mac} on {port_prefix}{old_port}, but {ip} answers from behind \
+             {new_port}"
         );
-        if !self.egress.is_switched {
+        if !self.egress.hits_normal() {
             return Some(Part::Forwarding.note(format!(
-                "{found}: packets forwarded by NORMAL were lost, but this router's packets \
+                "{description}: packets forwarded by NORMAL were lost, but this router's packets \
                  bypass NORMAL"
             )));
         }
-        let advice = if self.port.as_ref() == Some(current) {
+        let entry_was_corrected = self.port.as_ref() == Some(new_port);
+        let advice = if entry_was_corrected {
             "the probe has corrected the entry; make sure that a machine sends a RARP frame or \
              announces its address after it migrates"
                 .to_owned()
@@ -90,19 +96,20 @@ impl Evidence<'_> {
                  action"
             )
         };
-        Some(Part::Forwarding.failed(found, advice))
+        Some(Part::Forwarding.failed(description, advice))
     }
 
     /// Decides whether the lack of an FDB entry for `mac` causes harmful flooding.
     fn check_missing_entry(&self, mac: Mac) -> Check {
         let bridge = &self.group.bridge;
         let reply = self.reply;
-        let reply_reaches_a_router = reply.router || reply.source;
-        let flow_prevents_learning = !reply.is_switched && !mac.is_multicast();
+        let reaches_this_router = reply.router;
+        let reaches_source = reply.source;
+        let flow_prevents_learning = !reply.hits_normal() && !mac.is_multicast();
         // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
         // router's MAC that way.
         let is_ovnkube_flow = self.is_managers_flow;
-        let is_expected = is_ovnkube_flow && !reply.is_over_limit;
+        let is_flooding_expected = is_ovnkube_flow && !reply.is_over_limit;
         let flow_suffix = self
             .reply_flow
             .as_ref()
@@ -113,7 +120,7 @@ impl Evidence<'_> {
              learn it"
         );
 
-        if !self.egress.is_switched {
+        if !self.egress.hits_normal() {
             return if flow_prevents_learning {
                 Part::Forwarding.note(format!(
                     "{bridge} floods the packets for {mac} that hit NORMAL (this router's \
@@ -131,23 +138,23 @@ impl Evidence<'_> {
                 "{bridge} has no forwarding entry for {mac}, and floods packets for it"
             ));
         }
-        let found = format!("{bridge} floods every packet for {mac}: {cause}");
-        if reply_reaches_a_router && !is_expected {
+        let description = format!("{bridge} floods every packet for {mac}: {cause}");
+        if (reaches_this_router || reaches_source) && !is_flooding_expected {
             let advice = self.steer_advice("the flow for replies must end with NORMAL");
-            Part::Forwarding.failed(found, advice)
+            Part::Forwarding.failed(description, advice)
         } else {
-            Part::Forwarding.note(found)
+            Part::Forwarding.note(description)
         }
     }
 
     /// Returns a message fragment if the probe reply moved the FDB entry.
     pub(super) fn describe_fdb_move(&self) -> Option<String> {
-        let (before, current) = self
+        let (old_port, new_port) = self
             .port_change()
-            .filter(|(_, current)| self.port.as_ref() == Some(current))?;
+            .filter(|(_, new_port)| self.port.as_ref() == Some(new_port))?;
         Some(format!(
-            "moved the FDB entry of {} from {before} to {current}",
-            self.mac()?
+            "moved the FDB entry of {} from {old_port} to {new_port}",
+            self.actual_mac()?
         ))
     }
 }

@@ -41,7 +41,7 @@ pub struct Evidence<'a> {
     /// `MAC_Binding` values after the probe, as `[router, source]`.
     pub after: [Option<Mac>; 2],
     /// How many of the bridge's routers had the neighbour's current MAC before the probe.
-    pub current_routers: usize,
+    pub routers_with_current_mac: usize,
     /// Rows created or changed by the probe, across all routers on the bridge.
     pub changed_rows: Vec<RowChange>,
     /// Redirects that apply to the router's packets, from old MAC to new MAC.
@@ -128,6 +128,21 @@ pub struct Egress {
     pub request_ports: Vec<Arc<str>>,
 }
 
+impl Egress {
+    /// Whether the IP packet hits a `NORMAL` action.
+    pub(crate) const fn hits_normal(&self) -> bool {
+        self.is_switched
+    }
+
+    /// Records whether the IP packet hits a `NORMAL` action.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
+        self.is_switched = hits_normal;
+        self
+    }
+}
+
 /// What the bridge does with the neighbour's ARP reply or NA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
@@ -147,6 +162,21 @@ pub struct ReplyPath {
     pub is_pinned: bool,
     /// Who owns the steering flow that the reply matches.
     pub steering: Steering,
+}
+
+impl ReplyPath {
+    /// Whether the reply hits a `NORMAL` action.
+    pub(crate) const fn hits_normal(self) -> bool {
+        self.is_switched
+    }
+
+    /// Records whether the reply hits a `NORMAL` action.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
+        self.is_switched = hits_normal;
+        self
+    }
 }
 
 /// Identifies who is steering replies to the source.
@@ -171,7 +201,7 @@ impl OnWire {
             Self::Probed(frames) => frames
                 .iter()
                 .filter(|frame| gateway.is_resolved_by(frame))
-                // Prefer a reply over any other kind of frame.
+                // Prefer a reply over any other kind of frame (`false` sorts first).
                 .min_by_key(|frame| frame.form != FrameKind::Reply)
                 .map(|frame| frame.mac),
             Self::LinkDown => None,
@@ -185,12 +215,14 @@ impl OnWire {
         let frames = match self {
             Self::Probed(frames) => frames,
             Self::LinkDown => {
-                let found = match group.uplink_path {
+                let description = match group.uplink_path {
                     Some(_) => format!("the uplink has no carrier: {}", group.describe_uplink()),
                     None => format!("the uplink {} has no carrier", group.uplink.name),
                 };
-                return Part::Wire
-                    .failed(found, "check the interface, its cable and its switch port");
+                return Part::Wire.failed(
+                    description,
+                    "check the interface, its cable and its switch port",
+                );
             }
             Self::NotProbed {
                 reason,
@@ -198,8 +230,9 @@ impl OnWire {
                 mac,
             } => {
                 let seen = mac.map(|mac| format!("; the agent last saw it at {mac}"));
-                let found = format!("{ip} was not probed: {reason}{}", seen.unwrap_or_default());
-                return Part::Wire.unknown(found, *advice);
+                let description =
+                    format!("{ip} was not probed: {reason}{}", seen.unwrap_or_default());
+                return Part::Wire.unknown(description, *advice);
             }
         };
 
@@ -248,7 +281,7 @@ impl OnWire {
         let first_claim = claims
             .next()
             .map(|frame| (frame, gateway.learns_from(frame)));
-        let (found, advice) = match first_claim {
+        let (description, advice) = match first_claim {
             Some((ReceivedFrame { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
                 format!(
                     "{ip} answers from {mac} {}, but the gateway routers accept frames only {}",
@@ -287,7 +320,7 @@ impl OnWire {
                  network",
             ),
         };
-        Part::Wire.failed(found, advice)
+        Part::Wire.failed(description, advice)
     }
 }
 

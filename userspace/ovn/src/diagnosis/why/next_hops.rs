@@ -17,7 +17,7 @@ use crate::{
 pub(super) fn check_outage(unused: &[UnusedNextHop], fallback: &str) -> Option<Check> {
     let down_hops = unused
         .iter()
-        .filter(|hop| hop.is_bfd_down && !hop.is_replaced);
+        .filter(|hop| hop.is_bfd_down && !hop.has_alternative);
     let UnusedNextHop { router, rule, .. } = down_hops.clone().next()?;
     let hops = names(
         down_hops

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, net::IpAddr};
 
 use super::{Check, Part, Route};
 use crate::{
-    diagnosis::incidents::{Cause, Figures, Incident, Scope, limits_family_of},
+    diagnosis::incidents::{Cause, Figures, Incident, Scope, meter_applies_to},
     ids::Mac,
     model::{
         gateway::{Gateway, Role, network_name},
@@ -71,28 +71,31 @@ impl CheckedPath<'_> {
         let no_figures = Figures::default();
         let figures = incident.figures.as_ref().unwrap_or(&no_figures);
 
-        // Find the hop that the incident mentions, by address or by MAC.
-        let is_about = |address| {
+        // Find the hop that the incident mentions, by address or by MAC. An incident that merges
+        // many subjects lists them in its figures.
+        let mentions_address = |address| {
             issue.subject.address() == Some(address) || figures.addresses.contains(&address)
         };
-        let is_about_mac = |mac| {
+        let mentions_mac = |mac| {
             issue.subject.mac() == Some(mac)
-                || issue.subject.is(Scope::Many) && figures.macs.contains(&mac)
+                || (issue.subject.is(Scope::Many) && figures.macs.contains(&mac))
         };
         let hop = self
             .hops
             .iter()
-            .find(|hop| is_about(hop.address) || hop.mac.is_some_and(is_about_mac));
+            .find(|hop| mentions_address(hop.address) || hop.mac.is_some_and(mentions_mac));
 
         let is_routed_by_host = self.route.is_by_host;
         let leaves_node = is_routed_by_host || !self.hops.is_empty();
         let has_reply = self.hops.iter().any(|hop| hop.has_replied);
         // A reply overrides an incident whose evidence is no longer current.
-        let is_disproved_by = |hop: &Hop| figures.is_past && hop.has_replied;
+        let has_only_old_evidence = figures.is_past;
+        let is_disproved_by = |hop: &Hop| has_only_old_evidence && hop.has_replied;
         let is_unresolved = |hop: &Hop| !is_routed_by_host && !hop.has_binding;
         let mut unresolved_hops = self.hops.iter().filter(|hop| is_unresolved(hop));
-        let names_our_family = (issue.subject == "IPv4") == self.address.is_ipv4();
-        let lists_our_network = figures
+        let is_ipv4_incident = issue.subject == "IPv4";
+        let is_same_ip_family = is_ipv4_incident == self.address.is_ipv4();
+        let lists_pod_network = figures
             .networks
             .contains(&network_name(self.router.network.as_deref()));
 
@@ -103,16 +106,16 @@ impl CheckedPath<'_> {
             Cause::NoCarrier => leaves_node && !has_reply,
             Cause::NodeAddressTaken => {
                 // A duplicate MAC affects every packet, a duplicate IP only those sent from it.
-                let is_used =
-                    issue.subject.mac().is_some() || self.source_address().is_some_and(is_about);
-                let is_disproved = figures.is_past && has_reply;
-                leaves_node && is_used && !is_disproved
+                let affects_pod_packets = issue.subject.mac().is_some()
+                    || self.source_address().is_some_and(mentions_address);
+                let is_disproved = has_only_old_evidence && has_reply;
+                leaves_node && affects_pod_packets && !is_disproved
             }
             Cause::AddressDisputed => hop.is_some_and(|hop| !is_disproved_by(hop)),
             Cause::NoAnswer | Cause::Scan => hop.is_some_and(|hop| !hop.has_replied),
             Cause::AnswerLost => {
-                let is_lost = unresolved_hops.any(|hop| is_about(hop.address));
-                is_lost && (lists_our_network || figures.networks.is_empty())
+                let is_reply_lost = unresolved_hops.any(|hop| mentions_address(hop.address));
+                is_reply_lost && (lists_pod_network || figures.networks.is_empty())
             }
             // A probe reply doesn't prove that IP packets get through. Only discount the incident
             // if the MAC has changed.
@@ -124,15 +127,16 @@ impl CheckedPath<'_> {
             Cause::MacMoves => hop.is_some(),
             Cause::Flood => self.hops.iter().any(is_unresolved),
             Cause::RateLimit => {
-                unresolved_hops.any(|hop| limits_family_of(&issue.subject, hop.address))
+                unresolved_hops.any(|hop| meter_applies_to(&issue.subject, hop.address))
             }
-            // Localnet floods only drop broadcasts, not replies.
+            // Replies are lost only if frames from the uplink exceed the resubmit limit. If a flood
+            // to localnet ports exceeds it, only broadcasts are lost.
             Cause::LookupLimit => {
-                lists_our_network
+                lists_pod_network
                     && issue.subject.is(Scope::Uplink)
                     && unresolved_hops.any(|hop| !hop.has_replied)
             }
-            Cause::KernelTableFull => is_routed_by_host && names_our_family,
+            Cause::KernelTableFull => is_routed_by_host && is_same_ip_family,
             _ => false,
         };
 
@@ -140,9 +144,9 @@ impl CheckedPath<'_> {
         let is_related = match cause {
             Cause::NoCarrier | Cause::NodeAddressTaken | Cause::Flood => true,
             Cause::Scan => *issue.subject == *self.router.external_port,
-            Cause::RateLimit => limits_family_of(&issue.subject, self.address),
-            Cause::LookupLimit => lists_our_network,
-            Cause::KernelTableFull => names_our_family,
+            Cause::RateLimit => meter_applies_to(&issue.subject, self.address),
+            Cause::LookupLimit => lists_pod_network,
+            Cause::KernelTableFull => is_same_ip_family,
             // These are only notes, since the binding and FDB checks have more recent evidence.
             Cause::ForwardingTableFull => true,
             Cause::OldMac => issue.subject.is(Scope::ThisNode),
@@ -151,7 +155,7 @@ impl CheckedPath<'_> {
 
         let what = &issue.what;
         if !affects_path {
-            if is_related || hop.is_some() || is_about(self.address) {
+            if is_related || hop.is_some() || mentions_address(self.address) {
                 return Some(Part::Incident.note(format!("{cause} is open: {what}")));
             }
             return None;
@@ -199,7 +203,9 @@ fn advice(incident: &Incident, address: IpAddr) -> String {
 fn silent_host_failure(address: IpAddr) -> Check {
     let protocol = if address.is_ipv4() { "ARP" } else { "NDP" };
     Part::Incident.failed(
-        format!("{protocol} is answered, packets are not: silent-host is open for {address}"),
+        format!(
+            "{protocol} is answered, but IP packets are not: silent-host is open for {address}"
+        ),
         format!(
             "check that {address} is up and forwarding packets, since a switch may answer \
              {protocol} on its behalf; `neighsteer incidents` shows the lost packets"

@@ -41,8 +41,8 @@ pub fn check_route(
     let mut neighbors = Vec::new();
     let mut is_by_host = false;
     let mut snat_address = None;
-    let not_checked = |what: String, advice: &str| {
-        let found = format!("{address} is {what}: no neighbour on {bridge} is resolved for it");
+    let no_neighbour = |what: String, advice: &str| {
+        let found = format!("{address} is {what}: there is no neighbour on {bridge} to check");
         Part::Route.unknown(found, advice)
     };
     let trace_advice = "trace the packet with ovnkube-trace or ovn-trace";
@@ -68,7 +68,7 @@ pub fn check_route(
         (Role::Node, _) if router.network.is_none() => {
             Part::Route.ok(format!("{address} is this node's own address"))
         }
-        (Role::Node, _) => not_checked("this node's own address".to_owned(), host_advice),
+        (Role::Node, _) => no_neighbour("this node's own address".to_owned(), host_advice),
         (_, Path::Service(service)) if let Some(network) = foreign_service_network => Part::Route.unknown(
             format!(
                 "{address} is an address of the Service {service}, which belongs to \
@@ -77,28 +77,28 @@ pub fn check_route(
             "networks are isolated from each other: use an external address of that Service, and \
              check that a load balancer such as MetalLB announces it",
         ),
-        (_, Path::Service(service)) => not_checked(
+        (_, Path::Service(service)) => no_neighbour(
             format!("an address of the Service {service}"),
             "check the Service's endpoints, and run this command for one that is outside the \
              cluster",
         ),
-        (Role::Nat, _) => not_checked(
+        (Role::Nat, _) => no_neighbour(
             "this node's own EgressIP or NAT address".to_owned(),
             "run this command for the address that the pod sends to",
         ),
-        (Role::Host, _) => not_checked(format!("this node's own address on {bridge}"), host_advice),
-        (Role::Masquerade, _) => not_checked(
+        (Role::Host, _) => no_neighbour(format!("this node's own address on {bridge}"), host_advice),
+        (Role::Masquerade, _) => no_neighbour(
             "this node's own masquerade address".to_owned(),
             trace_advice,
         ),
-        (_, Path::Internal(subnet)) => not_checked(
+        (_, Path::Internal(subnet)) => no_neighbour(
             format!("in {subnet}, a pod subnet or internal subnet of this network"),
             trace_advice,
         ),
         (_, Path::NoRoute(router)) => Part::Route.failed(
             format!("{router} has no route to {address}"),
             "check the node's routes and next hops for this address family: ovnkube-node \
-             copies them",
+             copies them to OVN",
         ),
         (_, Path::Dropped { router, rule }) => Part::Route.failed(
             format!("{router} drops packets for {address} by {rule}"),
@@ -117,7 +117,7 @@ pub fn check_route(
                  EgressIP"),
             "run this command on the node that has the EgressIP",
         ),
-        _ if let Some(pod) = pod_in_other_network => not_checked(
+        _ if let Some(pod) = pod_in_other_network => no_neighbour(
             format!(
                 "a pod's address in the network {}",
                 network_name(pod.network.as_deref())
@@ -171,7 +171,7 @@ pub fn check_route(
     if pod.is_empty() && !neighbors.is_empty() && has_per_pod_routes(northbound, router) {
         check
             .found
-            .push_str("; a pod with an external gateway is checked only if it is named");
+            .push_str("; a pod with an external gateway is checked only if you pass its name");
     }
     Route {
         check,

@@ -2,7 +2,7 @@
 //! reports any repair.
 //!
 //! The *owner* is the MAC that the replies show to be correct. `old_mac` is the MAC whose traffic
-//! went unanswered.
+//! went unanswered. A failed MAC's *successor* is the MAC that took over its address.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use crate::{
         prober::Target,
     },
     ids::Mac,
-    model::gateway::known_macs::are_forwarders,
+    model::gateway::known_macs::share_load_balancing_group,
 };
 
 /// Maximum number of routers corrected per [`CORRECTION_INTERVAL_MS`], chosen to stay within OVN's
@@ -35,7 +35,7 @@ impl Neighbours {
         let Some(entry) = self.table.get_mut(&ip) else {
             return true;
         };
-        // A MAC that belongs to a different next hop is a router, and may be answering as a proxy.
+        // The MAC of a different next hop belongs to a router, which may be answering as a proxy.
         let is_router = |mac| {
             self.next_hops
                 .get(&mac)
@@ -60,10 +60,11 @@ impl Neighbours {
         }
 
         // Without the mirror, the healer must undo any row changes that our own probe caused.
-        let restores_rows = !node.is_mirrored();
-        let corrections = entry
-            .replies
-            .corrections(owner, || node.row_macs(ip), restores_rows);
+        let should_restore_rows = !node.is_mirrored();
+        let corrections =
+            entry
+                .replies
+                .corrections(owner, || node.row_macs(ip), should_restore_rows);
         if corrections.is_empty() {
             entry.replies.healed_at.get_or_insert(now);
             return true;
@@ -79,7 +80,7 @@ impl Neighbours {
             return false;
         }
 
-        // Round-robin: continue after the router that was corrected last. `false` sorts first.
+        // Round-robin: move the routers up to the last corrected one to the end of the list.
         let mut corrections: Vec<_> = corrections.into_iter().collect();
         corrections
             .sort_by_key(|(port, _)| entry.last_corrected_port.is_some_and(|last| *port <= last));
@@ -129,7 +130,8 @@ impl Neighbours {
             None if has_traffic_resumed && entry.failed_since.is_none() => {
                 vec![(old_mac, ResultKind::Healthy(entry.path))]
             }
-            // The probe went to a replaced MAC, but its successor still owns the address.
+            // We retried a MAC that was replaced earlier, but the MAC in use (`old_mac`) still owns
+            // the address.
             Some(owner) if owner == old_mac && old_mac != entry.replies.probed_mac => {
                 vec![(entry.replies.probed_mac, failed(Some(old_mac)))]
             }
@@ -146,8 +148,8 @@ impl Neighbours {
                 };
                 vec![(probed_mac, failed(successor))]
             }
-            // A reply may have carried a different MAC, for example with load sharing. Avoid
-            // probing that MAC straight away.
+            // The probe ended without an owner or a timeout. A reply may have carried a different
+            // MAC, as with load sharing, so avoid probing the MACs in use straight away.
             None => node
                 .macs_in_use(ip)
                 .into_iter()
@@ -168,7 +170,7 @@ impl Neighbours {
                 // The result also covers routers that share load with this one.
                 node.macs_in_use(ip)
                     .into_iter()
-                    .filter(|mac| are_forwarders(*mac, old_mac))
+                    .filter(|mac| share_load_balancing_group(*mac, old_mac))
                     .chain([old_mac])
                     .map(|mac| (mac, kind))
                     .collect()
@@ -207,14 +209,14 @@ impl Neighbours {
     /// Stores a probe result in the history, replacing the previous one for this address and MAC.
     fn record_result(&mut self, (ip, mac): Target, kind: ResultKind, node: &impl Node, at: Millis) {
         let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
-        let is_early = self.history.get(&(ip, mac)).is_some_and(|last| {
+        let was_recently_healthy = self.history.get(&(ip, mac)).is_some_and(|last| {
             matches!(last.kind, ResultKind::Healthy(_)) && at.since(last.at) < REACHABLE_TIME_MS
         });
         let result = LastResult {
             at,
             kind,
             claimant,
-            is_early,
+            was_recently_healthy,
         };
         self.history.insert((ip, mac), result);
     }

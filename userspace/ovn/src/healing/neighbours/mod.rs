@@ -36,7 +36,7 @@ use super::{
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
-    model::gateway::known_macs::are_forwarders,
+    model::gateway::known_macs::share_load_balancing_group,
 };
 
 /// Retransmission timeout for a MAC that has never sent return traffic. Such a path probably works,
@@ -52,11 +52,12 @@ const MAX_CORRECTION_MS: u64 = 10_000;
 /// How often rows are checked after a reply. This is also the grace period for the old MAC if
 /// another MAC replies first.
 const ROW_CHECK_INTERVAL_MS: u64 = 50;
-/// Number of answers needed to classify traffic as two-way and as steady, respectively.
+/// After this many answers, traffic counts as two-way, and its probes get a higher priority.
 const MIN_TWO_WAY_ANSWERS: u32 = 3;
+/// After this many answers, traffic counts as steady when probes of equal priority are ranked.
 const MIN_STEADY_ANSWERS: u32 = 8;
-/// Limit on entries plus stored results for routine probes. It is doubled for two-way traffic and
-/// does not apply to next hops.
+/// New neighbours are not probed once the table and the history together hold this many entries.
+/// The limit is doubled for two-way traffic, and does not apply to next hops.
 const MAX_ENTRIES: usize = 8_192;
 /// Routine probes are not started once the path has been idle this long. A scan will have moved on
 /// by then.
@@ -91,7 +92,7 @@ enum State {
 #[derive(Debug)]
 struct Entry {
     state: State,
-    /// The silent path.
+    /// The destination address and MAC of the packets that go unanswered.
     path: Path,
     silent_since: Millis,
     probe: Probe,
@@ -124,8 +125,8 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Returns the neighbours whose binding supplied the path's destination MAC. The result is
-    /// empty for traffic from the host itself.
+    /// Returns the neighbours that the routers reach at the path's MAC: the destination itself, or
+    /// else next hops. The result is empty if no router uses that MAC, as when only the host does.
     pub(super) fn neighbours_on_path(
         &mut self,
         (ip, mac): Path,
@@ -178,12 +179,12 @@ impl Neighbours {
         }
 
         // Decide whether a probe is allowed, and which MAC to send it to.
-        let last = self.history.get(&(ip, mac));
+        let last_result = self.history.get(&(ip, mac));
         let has_new_answers = traffic
             .answered_at
-            .is_some_and(|at| last.is_none_or(|last| at > last.at));
+            .is_some_and(|at| last_result.is_none_or(|last| at > last.at));
         let is_due =
-            last.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
+            last_result.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
         let is_forced =
             policy == ProbePolicy::Forced && !is_due && now >= self.next_forced_probe_at;
         if is_forced {
@@ -195,7 +196,7 @@ impl Neighbours {
                 .get(&(ip, replaced_mac))
                 .is_some_and(|last| last.is_retry_due(now))
         };
-        let probed_mac = match last.map(|last| last.kind) {
+        let probed_mac = match last_result.map(|last| last.kind) {
             // A proxy may have answered for a host that was only restarting.
             Some(ResultKind::Recovered {
                 replaced: Some(replaced),
@@ -222,7 +223,7 @@ impl Neighbours {
         } else {
             (Class::Routine, MAX_ENTRIES)
         };
-        if last.is_none() && self.table.len() + self.history.len() >= max_entries {
+        if last_result.is_none() && self.table.len() + self.history.len() >= max_entries {
             return;
         }
 
@@ -230,10 +231,10 @@ impl Neighbours {
             Rank::SteadyTraffic(Reverse(now))
         } else if answers > 0 {
             Rank::FewAnswers(Reverse(now))
-        } else if last.is_none() {
+        } else if last_result.is_none() {
             Rank::FirstAttempt(Reverse(now))
         } else {
-            Rank::Retry(now)
+            Rank::OldestFirst(now)
         };
         let probe = Probe {
             class,
@@ -271,7 +272,7 @@ impl Neighbours {
         self.table.insert(ip, entry);
     }
 
-    /// Returns the entry for `ip`, if its frames are currently sent to `mac`.
+    /// Returns the entry for `ip`, if its probes are currently sent to `mac`.
     fn entry_probing(&mut self, (ip, mac): Target) -> Option<&mut Entry> {
         self.table
             .get_mut(&ip)
@@ -302,8 +303,8 @@ impl Neighbours {
         false
     }
 
-    /// Allows an entry to accept the reply to a shared probe that another requester started.
-    pub(super) fn join_shared_probe(&mut self, (ip, mac): Target) {
+    /// Allows an entry to accept the reply to a probe that another part of the agent started.
+    pub(super) fn allow_reply_to_shared_probe(&mut self, (ip, mac): Target) {
         if let Some(entry) = self.entry_probing((ip, mac)) {
             // Any snapshot of the rows, even an empty one, marks the probe as started.
             entry.replies.rows_before.get_or_insert_default();
@@ -327,7 +328,7 @@ impl Neighbours {
         };
 
         // Routers that share load answer with each other's MACs, and all of them work.
-        let mac = if are_forwarders(mac, entry.replies.probed_mac) {
+        let mac = if share_load_balancing_group(mac, entry.replies.probed_mac) {
             entry.replies.probed_mac
         } else {
             mac
@@ -460,10 +461,10 @@ impl Neighbours {
         }
     }
 
-    /// Answers another requester's probe using the requests sent to all hosts, which also reach
-    /// hosts that ignore unicast. Returns `true` if the outcome was added to `output` or will be
-    /// reported later.
-    pub(super) fn answer_from_broadcast(&self, (ip, mac): Target, output: &mut Output) -> bool {
+    /// Decides the outcome of a probe that another part of the agent started, using the replies to
+    /// our requests to all hosts. Those requests also reach hosts that ignore unicast. Returns
+    /// `true` if the outcome was added to `output` or will be reported later.
+    pub(super) fn reuse_broadcast_outcome(&self, (ip, mac): Target, output: &mut Output) -> bool {
         let Some(entry) = self
             .table
             .get(&ip)
@@ -471,12 +472,12 @@ impl Neighbours {
         else {
             return false;
         };
-        let covers_probe = mac == entry.replies.probed_mac
+        let can_reuse_outcome = mac == entry.replies.probed_mac
             && (entry.owner == Some(mac) || entry.replies.healed_at.is_none());
-        if covers_probe && let Some(owner) = entry.owner {
+        if can_reuse_outcome && let Some(owner) = entry.owner {
             output.outcomes.push(probe_outcome((ip, mac), owner));
         }
-        covers_probe
+        can_reuse_outcome
     }
 
     /// Cancels all probes. The history is kept so that replaced MACs are still retried later.

@@ -8,7 +8,7 @@ const EGRESS_IP: IpAddr = ip(60);
 /// Creates a world where the gateway has just learnt a wrong MAC for the EgressIP.
 fn world_with_stale_gateway() -> World {
     let mut world = World::with_neighbour(GATEWAY, Host::two_way(mac(1)));
-    world.streams[0].source = Some(EGRESS_IP);
+    world.streams[0].egress_ip = Some(EGRESS_IP);
     world.node.egress_ips.insert(EGRESS_IP);
     world.advance_ms(5_000);
     assert_eq!(world.frames(), []);
@@ -41,9 +41,10 @@ fn unclaimed_egress_ip_is_announced_once_per_fault() {
 fn new_owner_keeps_address_despite_late_reply() {
     for delay_ms in [0, 1_000, 2_300] {
         let mut world = world_with_stale_gateway();
-        world
-            .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW_MAC).with_delay(delay_ms)]);
+        world.hosts.insert(
+            EGRESS_IP,
+            vec![Host::arp_only(NEW_MAC).with_delay(delay_ms)],
+        );
         world.advance_ms(300_000);
         assert_eq!(announcement_count(&world), 0);
         let silent = world.healer.silent_egress_ips(&world.node, world.now);
@@ -57,7 +58,7 @@ fn reconnected_node_does_not_steal_address() {
         let mut world = world_with_stale_gateway();
         world
             .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW_MAC).with_delay(2_000)]);
+            .insert(EGRESS_IP, vec![Host::arp_only(NEW_MAC).with_delay(2_000)]);
         world.is_uplink_down = true;
         world.advance_ms(outage_ms);
         world.is_uplink_down = false;
@@ -69,7 +70,7 @@ fn reconnected_node_does_not_steal_address() {
 #[test]
 fn foreign_announcement_delays_ours_by_ten_seconds() {
     let mut world = world_with_stale_gateway();
-    world.node.claims.insert(
+    world.node.latest_claims.insert(
         EGRESS_IP,
         OtherClaim {
             mac: NEW_MAC,
@@ -98,7 +99,7 @@ fn unassigned_address_is_not_announced() {
 #[test]
 fn ineffective_announcements_back_off() {
     let mut world = world_with_stale_gateway();
-    world.hosts.insert(GATEWAY, vec![Host::one_way(mac(1))]);
+    world.hosts.insert(GATEWAY, vec![Host::arp_only(mac(1))]);
     world.advance_ms(600_000);
     // Four attempts fit into ten minutes, with two announcements each.
     assert_eq!(announcement_count(&world), 4 * 2);
@@ -122,7 +123,7 @@ fn sporadic_answers_cause_one_attempt_per_minute_and_no_repair() {
     for silent_ms in [1_500, 2_500, 6_000] {
         let mut world = world_with_stale_gateway();
         world.misdirected.clear();
-        world.answer_rarely(GATEWAY, Host::one_way(mac(1)), silent_ms);
+        world.run_with_intermittent_host(GATEWAY, Host::arp_only(mac(1)), silent_ms);
         // One attempt is a probe of the gateway, three requests and two announcements.
         assert!(world.sent_frames.len() <= 6, "{:?}", world.sent_frames);
         assert_eq!(world.repairs(), []);
@@ -133,7 +134,7 @@ fn sporadic_answers_cause_one_attempt_per_minute_and_no_repair() {
 fn owner_keeps_address_after_missing_one_attempt() {
     let mut world = world_with_stale_gateway();
     // The other owner is away during the second attempt, which starts after a minute.
-    let owner = Host::one_way(NEW_MAC);
+    let owner = Host::arp_only(NEW_MAC);
     for (hosts, ms) in [
         (vec![owner], 55_000),
         (vec![], 20_000),

@@ -1,5 +1,5 @@
 //! Test harness that runs a healer on a simulated node and network. Traffic is tracked with the
-//! same slot logic that the eBPF program uses.
+//! same `PathSet` code that the eBPF program uses.
 
 mod egress_ips;
 mod neighbours;
@@ -22,13 +22,14 @@ use crate::{
 
 const GATEWAY: IpAddr = ip(1);
 const HOST: IpAddr = ip(9);
-const OFF_LINK: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// All off-link destinations share one path, which has the unspecified address.
+const ALL_OFF_LINK: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const OLD_MAC: Mac = mac(9);
 const NEW_MAC: Mac = mac(10);
 const PROXY_MAC: Mac = mac(11);
 const STEP_MS: u64 = 10;
 /// Interval between packets in a stream.
-const PACKET_MS: u64 = 500;
+const PACKET_INTERVAL_MS: u64 = 500;
 
 const fn ip(host: u16) -> IpAddr {
     let [high, low] = host.to_be_bytes();
@@ -61,7 +62,7 @@ impl Host {
     }
 
     /// A host that answers ARP requests, but never sends IP packets back.
-    const fn one_way(mac: Mac) -> Self {
+    const fn arp_only(mac: Mac) -> Self {
         Self {
             answers_packets: false,
             ..Self::two_way(mac)
@@ -79,7 +80,7 @@ struct Stream {
     destination: IpAddr,
     neighbour: IpAddr,
     /// The EgressIP that the packets are sent from, if any.
-    source: Option<IpAddr>,
+    egress_ip: Option<IpAddr>,
 }
 
 struct FakeNode {
@@ -87,8 +88,8 @@ struct FakeNode {
     paths: BTreeMap<Path, PathSet>,
     rows: BTreeMap<IpAddr, BTreeMap<OfPort, Mac>>,
     egress_ips: BTreeSet<IpAddr>,
-    claims: BTreeMap<IpAddr, OtherClaim>,
-    awaited_probes: BTreeSet<(IpAddr, Mac)>,
+    latest_claims: BTreeMap<IpAddr, OtherClaim>,
+    pending_probe_requests: BTreeSet<(IpAddr, Mac)>,
 }
 
 impl Node for FakeNode {
@@ -107,7 +108,7 @@ impl Node for FakeNode {
     fn traffic(&self, path: Path) -> Traffic {
         self.paths
             .get(&path)
-            .map(|set| set.slots[0].into())
+            .map(|bucket| bucket.slots[0].into())
             .unwrap_or_default()
     }
 
@@ -128,14 +129,14 @@ impl Node for FakeNode {
     }
 
     fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim> {
-        self.claims
+        self.latest_claims
             .get(&ip)
             .copied()
             .filter(|claim| claim.mac != mac)
     }
 
     fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.awaited_probes.contains(&(ip, mac))
+        self.pending_probe_requests.contains(&(ip, mac))
     }
 }
 
@@ -172,8 +173,8 @@ impl World {
                 paths: BTreeMap::new(),
                 rows: BTreeMap::new(),
                 egress_ips: BTreeSet::new(),
-                claims: BTreeMap::new(),
-                awaited_probes: BTreeSet::new(),
+                latest_claims: BTreeMap::new(),
+                pending_probe_requests: BTreeSet::new(),
             },
             now: Millis(1_000_000),
             hosts: BTreeMap::new(),
@@ -198,21 +199,21 @@ impl World {
     /// Adds a known neighbour and a stream to it. The gateway's stream is routed.
     fn add_neighbour(&mut self, neighbour: IpAddr, host: Host) {
         self.hosts.insert(neighbour, vec![host]);
-        self.learn(neighbour, host.mac);
+        self.set_all_rows(neighbour, host.mac);
         let destination = if neighbour == GATEWAY {
-            OFF_LINK
+            ALL_OFF_LINK
         } else {
             neighbour
         };
         self.streams.push(Stream {
             destination,
             neighbour,
-            source: None,
+            egress_ip: None,
         });
     }
 
     /// Sets every router's row for `ip`.
-    fn learn(&mut self, ip: IpAddr, mac: Mac) {
+    fn set_all_rows(&mut self, ip: IpAddr, mac: Mac) {
         let rows = self.node.group.routers().map(|router| (router.ofport, mac));
         self.node.rows.insert(ip, rows.collect());
     }
@@ -237,18 +238,24 @@ impl World {
 
     /// Runs for almost a minute, with the host answering a single packet after every `silent_ms` of
     /// silence.
-    fn answer_rarely(&mut self, ip: IpAddr, host: Host, silent_ms: u64) {
-        for _ in 0..58_000 / (silent_ms + PACKET_MS) {
-            for (answers_packets, ms) in [(false, silent_ms), (true, PACKET_MS)] {
-                self.hosts.insert(
-                    ip,
-                    vec![Host {
-                        answers_packets,
-                        ..host
-                    }],
-                );
-                self.advance_ms(ms);
-            }
+    fn run_with_intermittent_host(&mut self, ip: IpAddr, host: Host, silent_ms: u64) {
+        for _ in 0..58_000 / (silent_ms + PACKET_INTERVAL_MS) {
+            self.hosts.insert(
+                ip,
+                vec![Host {
+                    answers_packets: false,
+                    ..host
+                }],
+            );
+            self.advance_ms(silent_ms);
+            self.hosts.insert(
+                ip,
+                vec![Host {
+                    answers_packets: true,
+                    ..host
+                }],
+            );
+            self.advance_ms(PACKET_INTERVAL_MS);
         }
     }
 
@@ -269,7 +276,7 @@ impl World {
     fn step(&mut self) {
         self.now = self.now.after(STEP_MS);
         let now = self.now;
-        let has_packets = now.0.is_multiple_of(PACKET_MS);
+        let has_packets = now.0.is_multiple_of(PACKET_INTERVAL_MS);
         if has_packets {
             for stream in self.streams.clone() {
                 self.send_packet(stream);
@@ -278,7 +285,7 @@ impl World {
 
         let replies: Vec<_> = self.replies.extract_if(.., |(at, ..)| *at <= now).collect();
         for &(_, ip, mac) in &replies {
-            self.learn(ip, mac);
+            self.set_all_rows(ip, mac);
             if self.healer.awaited_replies().contains_key(&ip) {
                 self.healer.on_reply(ip, mac, ReplyKind::Solicited, now);
             }
@@ -305,17 +312,18 @@ impl World {
         let mut hosts = self.hosts[&stream.neighbour].iter();
         let host_answers =
             !self.is_uplink_down && hosts.any(|host| host.mac == mac && host.answers_packets);
-        let is_misdirected = |source: IpAddr| self.misdirected.contains(&source);
-        let is_answered = host_answers && !stream.source.is_some_and(is_misdirected);
+        let is_misdirected = |egress_ip: IpAddr| self.misdirected.contains(&egress_ip);
+        let is_answered = host_answers && !stream.egress_ip.is_some_and(is_misdirected);
         let path = (stream.destination, mac);
         if self.record_packet(path, is_answered) {
             self.healer.on_unanswered_path(path, &self.node, self.now);
         }
-        if let Some(source) = stream.source
-            && self.record_packet((source, self.node.group.bridge_mac), is_answered)
+        // Packets from an EgressIP are also tracked under that address and the bridge's MAC.
+        if let Some(egress_ip) = stream.egress_ip
+            && self.record_packet((egress_ip, self.node.group.bridge_mac), is_answered)
         {
             self.healer
-                .on_unanswered_source(source, path, &self.node, self.now);
+                .on_unanswered_source(egress_ip, path, &self.node, self.now);
         }
     }
 
@@ -328,13 +336,13 @@ impl World {
     fn record_packet(&mut self, path: Path, is_answered: bool) -> bool {
         let now_ns = self.now.0 * 1_000_000;
         let tick = (now_ns >> TICK_SHIFT) as u32;
-        let set = self.node.paths.entry(path).or_default();
-        // Each path has a set to itself, so they can all use the same ID.
+        let bucket = self.node.paths.entry(path).or_default();
+        // Each path has a hash bucket to itself, so they can all use the same ID.
         let path_id = 1;
         let is_syn_or_ping = false;
-        let is_reported = set.note_sent(path_id, is_syn_or_ping, tick);
+        let is_reported = bucket.note_sent(path_id, is_syn_or_ping, tick);
         if is_answered {
-            set.note_received(path_id, tick);
+            bucket.note_received(path_id, tick);
         }
         is_reported
     }

@@ -41,10 +41,10 @@ fn flapping_host_is_healed_after_every_move() {
 
 #[test]
 fn one_way_traffic_is_probed_once_per_minute_and_heals() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC).with_delay(300));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC).with_delay(300));
     world.advance_ms(260_000);
     assert_eq!(world.frames(), [Frame::Probe(HOST, OLD_MAC); 5]);
-    world.hosts.insert(HOST, vec![Host::one_way(NEW_MAC)]);
+    world.hosts.insert(HOST, vec![Host::arp_only(NEW_MAC)]);
     world.advance_ms(65_000);
     assert!(world.all_rows_have(HOST, NEW_MAC));
 }
@@ -52,7 +52,7 @@ fn one_way_traffic_is_probed_once_per_minute_and_heals() {
 #[test]
 fn intermittent_host_is_probed_once_per_minute() {
     let mut world = World::with_neighbour(HOST, Host::two_way(OLD_MAC));
-    for host in [Host::two_way(OLD_MAC), Host::one_way(OLD_MAC)].repeat(6) {
+    for host in [Host::two_way(OLD_MAC), Host::arp_only(OLD_MAC)].repeat(6) {
         world.hosts.insert(HOST, vec![host]);
         world.advance_ms(5_000);
     }
@@ -61,10 +61,10 @@ fn intermittent_host_is_probed_once_per_minute() {
 
 #[test]
 fn claim_from_new_mac_triggers_early_probe() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC));
     world.advance_ms(10_000);
-    world.hosts.insert(HOST, vec![Host::one_way(NEW_MAC)]);
-    world.node.claims.insert(
+    world.hosts.insert(HOST, vec![Host::arp_only(NEW_MAC)]);
+    world.node.latest_claims.insert(
         HOST,
         OtherClaim {
             mac: NEW_MAC,
@@ -97,18 +97,18 @@ fn unanswered_packets_to_gateway_do_not_delay_healing() {
 fn proxy_does_not_displace_slow_or_broadcast_only_host() {
     let ignores_unicast = Host {
         ignores_unicast: true,
-        ..Host::one_way(OLD_MAC)
+        ..Host::arp_only(OLD_MAC)
     };
     for host in [
         ignores_unicast,
         ignores_unicast.with_delay(600),
-        Host::one_way(OLD_MAC).with_delay(1_500),
+        Host::arp_only(OLD_MAC).with_delay(1_500),
     ] {
         for proxy_delay_ms in [0, 300, 800] {
             let mut world = World::with_neighbour(HOST, host);
             world.hosts.insert(
                 HOST,
-                vec![host, Host::one_way(PROXY_MAC).with_delay(proxy_delay_ms)],
+                vec![host, Host::arp_only(PROXY_MAC).with_delay(proxy_delay_ms)],
             );
             world.advance_ms(5_000);
             assert!(world.all_rows_have(HOST, OLD_MAC), "{proxy_delay_ms}");
@@ -127,7 +127,7 @@ fn late_proxy_does_not_displace_new_mac() {
         HOST,
         vec![
             Host::two_way(NEW_MAC),
-            Host::one_way(PROXY_MAC).with_delay(800),
+            Host::arp_only(PROXY_MAC).with_delay(800),
         ],
     );
     world.advance_ms(4_000);
@@ -139,11 +139,12 @@ fn restarted_host_reclaims_address_from_proxy() {
     for down_ms in [5_000, 30_000, 200_000] {
         let mut world = World::with_neighbour(HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
-        world.hosts.insert(HOST, vec![Host::one_way(PROXY_MAC)]);
+        world.hosts.insert(HOST, vec![Host::arp_only(PROXY_MAC)]);
         world.advance_ms(down_ms);
-        world
-            .hosts
-            .insert(HOST, vec![Host::two_way(OLD_MAC), Host::one_way(PROXY_MAC)]);
+        world.hosts.insert(
+            HOST,
+            vec![Host::two_way(OLD_MAC), Host::arp_only(PROXY_MAC)],
+        );
         // The retry delay is 1/32 of the outage.
         world.advance_ms(4_000 + down_ms / 32);
         assert!(world.all_rows_have(HOST, OLD_MAC), "{down_ms}");
@@ -152,7 +153,7 @@ fn restarted_host_reclaims_address_from_proxy() {
 
 #[test]
 fn healthy_reply_preserves_rows_with_other_macs() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC));
     let follower = world.node.group.followers[0].ofport;
     world
         .node
@@ -168,7 +169,7 @@ fn healthy_reply_preserves_rows_with_other_macs() {
 
 #[test]
 fn late_reply_from_old_owner_does_not_undo_announcement() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC).with_delay(300));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC).with_delay(300));
     while world.sent_frames.is_empty() {
         world.step();
     }
@@ -177,7 +178,7 @@ fn late_reply_from_old_owner_does_not_undo_announcement() {
         .entry(HOST)
         .or_default()
         .push(Host::two_way(NEW_MAC));
-    world.learn(HOST, NEW_MAC);
+    world.set_all_rows(HOST, NEW_MAC);
     world
         .healer
         .on_reply(HOST, NEW_MAC, ReplyKind::Announcement, world.now);
@@ -201,7 +202,7 @@ fn rapid_moves_settle_on_last_mac() {
     ] {
         world.advance_ms(200);
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
-        world.learn(HOST, mac);
+        world.set_all_rows(HOST, mac);
         world.healer.on_reply(HOST, mac, kind, world.now);
     }
     for _ in 0..30 {
@@ -214,12 +215,12 @@ fn rapid_moves_settle_on_last_mac() {
 fn load_sharing_is_not_reported_as_repair() {
     // The virtual MACs of two GLBP forwarders in the same group.
     let [first, second] = [1, 2].map(|number| Mac([0, 7, 0xb4, 0, 1, number]));
-    let mut world = World::with_neighbour(GATEWAY, Host::one_way(first));
+    let mut world = World::with_neighbour(GATEWAY, Host::arp_only(first));
     world.hosts.insert(
         GATEWAY,
         vec![Host {
             ignores_unicast: true,
-            ..Host::one_way(second)
+            ..Host::arp_only(second)
         }],
     );
     world.advance_ms(55_000);
@@ -235,7 +236,8 @@ fn dead_host_is_probed_with_backoff_and_heals_on_return() {
     world.advance_ms(240_000);
     world.sent_frames.clear();
     world.advance_ms(60_000);
-    assert!(world.sent_frames.len() <= 18, "{:?}", world.sent_frames);
+    // By now, a minute holds at most six attempts, each with one probe and two broadcast requests.
+    assert!(world.sent_frames.len() <= 6 * 3, "{:?}", world.sent_frames);
     world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
     world.advance_ms(15_000);
     assert!(world.all_rows_have(HOST, NEW_MAC));
@@ -245,7 +247,7 @@ fn dead_host_is_probed_with_backoff_and_heals_on_return() {
 #[test]
 fn host_traffic_does_not_trigger_probes() {
     let mut world = World::new();
-    for path in [(HOST, OLD_MAC), (OFF_LINK, OLD_MAC)].repeat(10) {
+    for path in [(HOST, OLD_MAC), (ALL_OFF_LINK, OLD_MAC)].repeat(10) {
         world.record_unanswered_packet(path);
         world
             .healer
@@ -257,7 +259,7 @@ fn host_traffic_does_not_trigger_probes() {
 
 #[test]
 fn disabling_healing_cancels_running_probe() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC));
     world.is_uplink_down = true;
     while world.sent_frames.is_empty() {
         world.step();
@@ -272,11 +274,13 @@ fn disabling_healing_cancels_running_probe() {
 fn interrupted_probe_counts_towards_rate_limit() {
     let ignores_unicast = Host {
         ignores_unicast: true,
-        ..Host::one_way(OLD_MAC)
+        ..Host::arp_only(OLD_MAC)
     };
-    for host in [ignores_unicast, Host::one_way(OLD_MAC).with_delay(900)] {
+    for host in [ignores_unicast, Host::arp_only(OLD_MAC).with_delay(900)] {
         let mut world = World::with_neighbour(HOST, host);
-        world.answer_rarely(HOST, host, 1_500);
+        // The silence starts a probe, which the next answered packet interrupts.
+        let silent_ms = 1_500;
+        world.run_with_intermittent_host(HOST, host, silent_ms);
         assert!(
             (1..=FRAMES_PER_ATTEMPT).contains(&world.sent_frames.len()),
             "{:?}",
@@ -296,7 +300,7 @@ fn host_reclaims_address_from_proxy_after_idle_period() {
         ignores_unicast,
         Host::two_way(NEW_MAC),
     ] {
-        let proxy = Host::one_way(PROXY_MAC).with_delay(300);
+        let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
         let mut world = World::with_neighbour(HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![proxy]);
@@ -313,13 +317,14 @@ fn host_reclaims_address_from_proxy_after_idle_period() {
 
 #[test]
 fn move_right_after_repair_is_not_undone() {
-    for (mac, does_healer_see_reply) in [(PROXY_MAC, true), (OLD_MAC, true), (OLD_MAC, false)] {
+    let third_mac = PROXY_MAC;
+    for (mac, does_healer_see_reply) in [(third_mac, true), (OLD_MAC, true), (OLD_MAC, false)] {
         let mut world = World::with_neighbour(HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
         world.advance_ms(2_500);
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
-        world.learn(HOST, mac);
+        world.set_all_rows(HOST, mac);
         if does_healer_see_reply {
             world
                 .healer

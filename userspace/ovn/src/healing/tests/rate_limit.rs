@@ -57,9 +57,9 @@ fn hundred_simultaneous_moves_heal_within_rate_limit() {
 #[test]
 fn scan_does_not_delay_other_tenants() {
     for (make_scan_target, healthy_ms) in [
-        (Host::one_way as fn(_) -> _, 5_000),
+        (Host::arp_only as fn(_) -> _, 5_000),
         (Host::two_way, 5_000),
-        (Host::one_way, 0),
+        (Host::arp_only, 0),
     ] {
         let mut world = World::new();
         // One tenant scans many hosts, which answer packets for five seconds at most.
@@ -67,7 +67,7 @@ fn scan_does_not_delay_other_tenants() {
         world.advance_ms(5_000);
         world
             .hosts
-            .extend(MANY_HOSTS.map(|host| (ip(host), vec![Host::one_way(mac(host))])));
+            .extend(MANY_HOSTS.map(|host| (ip(host), vec![Host::arp_only(mac(host))])));
 
         // Another tenant's neighbour works for `healthy_ms`, then changes its MAC.
         world.add_neighbour(HOST, Host::two_way(OLD_MAC));
@@ -84,14 +84,14 @@ fn routine_probes_slow_down_with_large_fan_out() {
     let followers = &mut world.node.group.followers;
     // The source and 49 followers receive each reply, so routine probes are two seconds apart.
     followers.resize(49, followers[0].clone());
-    world.add_hosts(RACK, Host::one_way);
+    world.add_hosts(RACK, Host::arp_only);
     world.advance_ms(20_000);
     assert_eq!(world.frames().len(), 10);
 }
 
 #[test]
 fn probes_do_not_time_out_while_ovs_vswitchd_stalls() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC));
     world.is_stalled = true;
     world.advance_ms(10_000);
     world.is_stalled = false;
@@ -107,7 +107,7 @@ fn uplink_outage_leaves_no_changed_rows_or_running_probes() {
     world.is_uplink_down = true;
     world.advance_ms(10_000);
     world.is_uplink_down = false;
-    world.advance_ms(PACKET_MS);
+    world.advance_ms(PACKET_INTERVAL_MS);
     world.sent_frames.clear();
     world.advance_ms(10_000);
     assert_eq!(world.frames(), []);
@@ -119,7 +119,7 @@ fn requesters_use_unicast_probes_while_healing_is_off() {
     let mut world = World::with_neighbour(HOST, Host::two_way(NEW_MAC));
     world.healer.set_enabled(false);
     for mac in [OLD_MAC, NEW_MAC] {
-        world.node.awaited_probes.insert((HOST, mac));
+        world.node.pending_probe_requests.insert((HOST, mac));
         for requester in [Requester::Mirror, Requester::StaticBindings] {
             world.healer.start_probe(HOST, mac, requester, world.now);
         }
@@ -141,9 +141,12 @@ fn requesters_use_unicast_probes_while_healing_is_off() {
 /// A stray frame advertises a new MAC for a known neighbour, so the mirror probes the old one.
 #[test]
 fn stray_frame_flood_does_not_starve_healing() {
-    let mut world = World::with_neighbour(HOST, Host::one_way(OLD_MAC));
+    let mut world = World::with_neighbour(HOST, Host::arp_only(OLD_MAC));
     for host in MANY_HOSTS {
-        world.node.awaited_probes.insert((ip(host), mac(host)));
+        world
+            .node
+            .pending_probe_requests
+            .insert((ip(host), mac(host)));
         world
             .healer
             .start_probe(ip(host), mac(host), Requester::Mirror, world.now);
@@ -156,7 +159,7 @@ fn stray_frame_flood_does_not_starve_healing() {
 #[test]
 fn unanswered_probes_to_old_mac_do_not_raise_incident() {
     let mut world = World::new();
-    world.node.awaited_probes.insert((HOST, OLD_MAC));
+    world.node.pending_probe_requests.insert((HOST, OLD_MAC));
     world
         .healer
         .start_probe(HOST, OLD_MAC, Requester::Mirror, world.now);
@@ -165,14 +168,16 @@ fn unanswered_probes_to_old_mac_do_not_raise_incident() {
         world
             .healer
             .refresh_expected_silence(&world.node, world.now),
-        [HOST].into()
+        [HOST].into(),
+        "the probed address should be exempt from incidents"
     );
     world.advance_ms(20_000);
     assert_eq!(
         world
             .healer
             .refresh_expected_silence(&world.node, world.now),
-        [].into()
+        [].into(),
+        "the exemption should expire"
     );
 }
 
@@ -182,27 +187,27 @@ fn ongoing_scan_does_not_starve_other_paths() {
     for step in 0..30 {
         // The scan reaches five new hosts per step, and keeps sending to the previous 15.
         let first_new = MANY_HOSTS.start + 5 * step;
-        world.add_hosts(first_new..first_new + 5, Host::one_way);
+        world.add_hosts(first_new..first_new + 5, Host::arp_only);
         world
             .streams
             .retain(|stream| stream.neighbour == HOST || stream.neighbour >= ip(first_new - 15));
         // Halfway through, another tenant starts sending to a stale MAC.
         if step == 14 {
-            world.add_neighbour(HOST, Host::one_way(OLD_MAC));
+            world.add_neighbour(HOST, Host::arp_only(OLD_MAC));
             world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
         }
-        world.advance_ms(PACKET_MS);
+        world.advance_ms(PACKET_INTERVAL_MS);
     }
     assert!(world.all_rows_have(HOST, NEW_MAC));
 }
 
 #[test]
-fn powered_off_rack_does_not_starve_path_with_one_answer() {
+fn powered_off_rack_does_not_starve_neighbour_that_replied_only_once() {
     let mut world = World::new();
     world.start_rack();
     world.power_off_rack();
     world.add_neighbour(HOST, Host::two_way(OLD_MAC));
-    world.advance_ms(PACKET_MS);
+    world.advance_ms(PACKET_INTERVAL_MS);
     world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
     world.advance_ms(5_000);
     assert!(world.all_rows_have(HOST, NEW_MAC));

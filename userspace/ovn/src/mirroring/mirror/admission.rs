@@ -112,10 +112,10 @@ impl Admission {
         }
 
         let mut admitted = Vec::new();
-        // Next hops never wait, so the limit applies to all of these.
-        let is_exempt = false;
+        // `admit` never puts a next hop on the waiting list.
+        let admit_as_next_hop = false;
         for (ip, mac) in self.waiting.clone() {
-            if self.admit(ip, mac, is_exempt) {
+            if self.admit(ip, mac, admit_as_next_hop) {
                 admitted.push(ip);
             }
         }

@@ -217,8 +217,8 @@ mod tests {
                 tracked += 1;
             }
         }
-        // The scan lasted ten seconds at 10,000 requests per second. The burst and the refill are
-        // tracked, less one request because the last millisecond is not refilled.
+        // The bucket allows 200 requests at once, and then 20 per second. The scan ends 1 ms short
+        // of ten seconds, which is too early for the last of those.
         assert_eq!(tracked, 200 + 10 * 20 - 1);
         assert_eq!(requests.len(), tracked);
         assert_eq!(

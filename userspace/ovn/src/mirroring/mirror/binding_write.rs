@@ -104,6 +104,7 @@ impl RowChange for RowWrite {
         }
     }
 
+    /// Returns the row that an update changes.
     fn row(&self) -> Option<Uuid> {
         match self {
             Self::Insert { .. } => None,
@@ -111,6 +112,7 @@ impl RowChange for RowWrite {
         }
     }
 
+    /// Returns the datapath that an inserted row refers to.
     fn reference(&self) -> Option<Uuid> {
         match self {
             Self::Insert { datapath, .. } => Some(*datapath),

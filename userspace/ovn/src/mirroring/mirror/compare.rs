@@ -84,8 +84,8 @@ pub fn compare_rows<'a>(
             if is_source(&follower.port) {
                 continue;
             }
-            // If the address appears in several formats, prefer a row with a wrong MAC, then the
-            // oldest.
+            // An IPv6 address can be spelled in several ways, and so have several rows. Prefer a
+            // row with a wrong MAC (`false` sorts first), then the oldest.
             let row = follower_rows
                 .get(&(&*follower.port, ip))
                 .into_iter()
@@ -109,9 +109,10 @@ pub fn compare_rows<'a>(
             );
             // OVN creates and refreshes the rows of neighbours that are not copied to all
             // followers.
-            if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
+            let is_copied_to_all_followers = || members.is_for_all(ip);
+            if matches!(need, Need::Insert | Need::Refresh(_)) && !is_copied_to_all_followers() {
                 let refresh_due_at = None;
-                need = Need::Nothing(Skip::NotAsked, refresh_due_at);
+                need = Need::Nothing(Skip::LEFT_TO_OVN, refresh_due_at);
             }
 
             comparisons.push(RowComparison {
@@ -206,7 +207,7 @@ fn row_state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {
         Need::Correct(_) => RowState::Wrong,
         Need::Refresh(_) => RowState::Stale,
         Need::Nothing(Skip::OtherDatapath, _) => RowState::OtherDatapath,
-        Need::Nothing(Skip::NotAsked, _) if row.is_none() => RowState::Unasked,
+        Need::Nothing(Skip::LEFT_TO_OVN, _) if row.is_none() => RowState::Unasked,
         Need::Nothing(..) if row.is_some_and(|row| row.mac == Some(mac)) => RowState::Right,
         Need::Nothing(..) => RowState::Expiring,
     }

@@ -78,6 +78,20 @@ pub struct Counters {
     pub answer: Histogram,
 }
 
+impl Counters {
+    /// ARP requests and NS that followers sent for unresolved neighbours.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn requests(&self) -> u64 {
+        self.questions
+    }
+
+    /// Counts a follower's request for an unresolved neighbour.
+    pub(crate) const fn count_request(&mut self) {
+        self.questions += 1;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

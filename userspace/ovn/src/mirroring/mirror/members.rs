@@ -68,10 +68,10 @@ pub struct GroupMembers {
     pub followers: Vec<Member>,
     /// The addresses that the routers may need a binding for. Nothing else is mirrored.
     pub on_link: Arc<OnLink>,
-    /// Addresses that are never mirrored because they belong to this node or to a node with static
-    /// bindings.
+    /// Node addresses that are never mirrored: this node's own, and those that the routers have
+    /// static bindings for.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
-    /// Addresses of nodes without static bindings. They are not copied, because routers resolve
+    /// Node addresses that have no static binding. They are not copied, because routers resolve
     /// them on demand, but their rows are still corrected.
     pub nodes: Arc<BTreeSet<IpAddr>>,
     /// Which followers get rows.

@@ -60,6 +60,11 @@ const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 const MAX_ROWS: usize = 250_000;
 
 impl Settings {
+    /// Returns the backoff for mirroring a flapping MAC.
+    pub(super) const fn flap_backoff(&self) -> Retry {
+        self.moving
+    }
+
     /// Returns the neighbour limit for the given number of followers.
     pub(super) fn neighbour_limit(&self, followers: usize) -> usize {
         let default_limit = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);

@@ -48,11 +48,27 @@ pub struct Status {
     pub in_flight: usize,
     /// Age of the oldest source change that has not reached all followers.
     pub lag_ms: Option<u64>,
-    /// How the node's clock compares with the source's latest new timestamp.
+    /// How the node's clock compares with the timestamp of the source's last written row.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub clock: ClockState,
     /// Cumulative counters since the mirror started.
     pub counters: Counters,
+}
+
+impl Status {
+    /// The maximum number of neighbours copied to a follower.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn neighbour_limit(&self) -> usize {
+        self.most_neighbours
+    }
+
+    /// The first ten neighbours whose MAC keeps changing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flapping_neighbours(&self) -> &[FlappingNeighbour] {
+        &self.moving
+    }
 }
 
 /// How this node's wall clock relates to the timestamps that others write.

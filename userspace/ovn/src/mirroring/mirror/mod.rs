@@ -31,7 +31,7 @@ mod neighbour_macs;
 mod queue;
 mod reasons;
 mod regrouping;
-mod repair_holds;
+mod repair_delays;
 mod router_rows;
 mod row_key;
 

@@ -15,23 +15,23 @@ const NEWEST_TESTED: &str = "26.09";
 /// The first version after that branch. OVN's main branch uses patch level 90 following a release.
 const FIRST_UNTESTED: Release = (26, 9, 90);
 
-/// Which followers get a new neighbour.
+/// Which followers get a `MAC_Binding` row for a new neighbour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum MirrorTo {
-    /// Every follower gets every neighbour.
+    /// Every follower gets a row for every neighbour.
     All,
-    /// Followers get next hops, and resolve other neighbours on demand.
+    /// Followers get rows for next hops, and resolve other neighbours on demand.
     Asked,
-    /// Followers use the source's bindings, and get next hops and the neighbours that they keep
-    /// using.
+    /// Followers use the source's bindings, and get rows for next hops and the neighbours that
+    /// they keep using.
     #[default]
     Auto,
 }
 
 impl MirrorTo {
-    /// Returns the recipients for this setting. Without packet-ins the mirror cannot see follower
-    /// requests, so writes never wait for them.
+    /// Returns the recipients for this setting. The followers that requested an address get its
+    /// row first. That requires packet-ins, without which the mirror cannot see their requests.
     #[must_use]
     pub const fn recipients(self, has_packet_ins: bool) -> Recipients {
         match self {

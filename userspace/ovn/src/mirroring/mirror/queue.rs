@@ -37,7 +37,9 @@ impl From<Reason> for Cause {
             Reason::MacChange => Self::MacChange,
             Reason::Backfill => Self::Backfill,
             Reason::Refresh => Self::Recheck,
+            // Only the periodic comparison finds drift.
             Reason::Drift => Self::Compare,
+            // The row was missing, deleted or wrong.
             Reason::Fill | Reason::PutBack | Reason::Correction => Self::Repair,
         }
     }
@@ -86,7 +88,7 @@ enum End {
 pub(super) struct QueueEntry {
     pub(super) cause: Cause,
     /// Evaluation resumes at this follower and covers all later ones.
-    pub(super) from: Slot,
+    pub(super) first_follower: Slot,
     lane: Lane,
     /// The entry's position in its lane.
     position: i64,
@@ -149,27 +151,27 @@ impl Queue {
         self.waiting.get(&ip).copied()
     }
 
-    /// Appends a neighbour to the lane for `cause`, covering followers from `from` onwards. If it
-    /// is already queued at the same or a higher priority, it keeps its position.
-    pub(super) fn push(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
-        self.insert(ip, cause, from, End::Back);
+    /// Appends a neighbour to the lane for `cause`, covering `first_follower` and all later ones.
+    /// If it is already queued at the same or a higher priority, it keeps its position.
+    pub(super) fn push(&mut self, ip: IpAddr, cause: Cause, first_follower: Slot) {
+        self.insert(ip, cause, first_follower, End::Back);
     }
 
     /// Like [`push`](Self::push), but at the front of the lane.
-    pub(super) fn push_front(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
-        self.insert(ip, cause, from, End::Front);
+    pub(super) fn push_front(&mut self, ip: IpAddr, cause: Cause, first_follower: Slot) {
+        self.insert(ip, cause, first_follower, End::Front);
     }
 
     /// Queues a neighbour, adding it at the given end of its lane.
-    fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, end: End) {
+    fn insert(&mut self, ip: IpAddr, cause: Cause, mut first_follower: Slot, end: End) {
         let lane = match cause {
             Cause::NewBinding if self.resolves_on_demand => Lane::Backfill,
             _ => cause.lane(),
         };
         if let Some(existing) = self.waiting.get_mut(&ip) {
-            from = from.min(existing.from);
+            first_follower = first_follower.min(existing.first_follower);
             if existing.lane <= lane {
-                existing.from = from;
+                existing.first_follower = first_follower;
                 return;
             }
             self.remove(ip);
@@ -182,7 +184,7 @@ impl Queue {
         self.lanes.entry(lane).or_default().insert(position, ip);
         let entry = QueueEntry {
             cause,
-            from,
+            first_follower,
             lane,
             position,
         };
@@ -199,10 +201,10 @@ impl Queue {
         self.lanes.get(&lane)?.values().next_back().copied()
     }
 
-    /// Records that a neighbour's rows have been evaluated for all followers before `from`.
-    pub(super) fn resume_from(&mut self, ip: IpAddr, from: Slot) {
+    /// Records that a neighbour's rows have been evaluated up to, but excluding, `first_follower`.
+    pub(super) fn resume_from(&mut self, ip: IpAddr, first_follower: Slot) {
         if let Some(entry) = self.waiting.get_mut(&ip) {
-            entry.from = from;
+            entry.first_follower = first_follower;
         }
     }
 
@@ -281,7 +283,10 @@ mod tests {
         queue.push(ip(1), Cause::Repair, first);
         assert_eq!(queue.len(Lane::Refresh) + queue.len(Lane::Repair), 0);
         let entry = queue.get(ip(1)).unwrap();
-        assert_eq!((entry.cause, entry.from), (Cause::MacChange, first));
+        assert_eq!(
+            (entry.cause, entry.first_follower),
+            (Cause::MacChange, first)
+        );
         assert_eq!(drain(&mut queue, Lane::Urgent), [ip(1)]);
         assert!(queue.is_empty() && queue.lanes.values().all(BTreeMap::is_empty));
     }

@@ -63,3 +63,8 @@ pub enum Skip {
     /// in backoff after being deleted, corrected or rejected.
     HeldBack,
 }
+
+impl Skip {
+    /// OVN creates and refreshes the row itself.
+    pub(super) const LEFT_TO_OVN: Self = Self::NotAsked;
+}

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     lookup_flows::{
-        self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, miss_fields,
+        self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, lookup_miss_match,
     },
     ovn_flows::{DYNAMIC_PRIORITY, PortKeys, lookup_fields, matched_next_hop, packet_next_hop},
     used_pairs::{MeterCounts, UsedPairs},
@@ -24,6 +24,9 @@ use crate::{
     },
     steering::plan::LEASE_COOKIE,
 };
+
+/// OVN keeps the next hop within registers 0 to 7.
+const NEXT_HOP_REGISTER_COUNT: u8 = 8;
 
 /// Why the shared lookup is not in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +83,8 @@ pub struct Lookup {
     bindings: BTreeMap<PortKeys, Bindings>,
     /// The routers on each external bridge, by bridge name.
     routers: BTreeMap<Arc<str>, Routers>,
-    used: UsedPairs,
+    /// Which followers use the lookup for which neighbours.
+    lookup_usage: UsedPairs,
     meter_counts: MeterCounts,
     /// Our flows on the bridge. Flows installed by a previous agent are stored without their
     /// actions.
@@ -133,7 +137,7 @@ impl Lookup {
         let sources = self.routers.values().map(|routers| routers.source.fields());
         let mut wanted_monitors = [
             whole_table(self.port_table),
-            (self.binding_table, miss_fields()),
+            (self.binding_table, lookup_miss_match()),
         ]
         .into_iter()
         .chain(sources.map(|fields| (self.binding_table, fields)))
@@ -196,12 +200,13 @@ impl Lookup {
         self.meter_counts.record_packet_in(follower, now);
         let mut sources = self.bindings.values();
         if sources.any(|source| source.dynamic.contains(&ip)) {
-            self.used.record_packet_in(follower, ip, now);
+            self.lookup_usage.record_packet_in(follower, ip, now);
         }
     }
 
-    /// Returns whether packet-ins have exceeded the meter rate since the last call. On startup,
-    /// ovn-controller deletes all meters a few seconds before it deletes the flows.
+    /// Returns whether packet-ins have exceeded the meter rate since the last call. If so, the
+    /// meter may be gone: on startup, ovn-controller deletes all meters a few seconds before it
+    /// deletes the flows.
     pub fn take_meter_exceeded(&mut self) -> bool {
         std::mem::take(&mut self.meter_counts.is_exceeded)
     }
@@ -233,8 +238,8 @@ impl Lookup {
     /// The flows that the bridge should have.
     ///
     /// # Errors
-    /// Fails if OVN has not installed flows for any group. During startup, ovnkube would mistake
-    /// our flows for a sign that ovn-controller is ready.
+    /// Fails if OVN has not installed flows for any group. Ours must not be installed first,
+    /// because ovnkube would mistake them for a sign that ovn-controller is ready.
     pub fn flows(&self, groups: &Groups) -> Result<BTreeSet<PipelineFlow>, LookupError> {
         if self.routers.is_empty() {
             return Err(LookupError::NoRouterFlows);
@@ -247,8 +252,9 @@ impl Lookup {
             };
             for (keys, port) in followers {
                 flows.insert(lookup_flows::follower_flow(*keys, *source));
-                // A muted follower cannot receive rows, so its use of the lookup is not reported.
-                if !group.muted.contains(port) {
+                // The report flow sends packet-ins, so that the mirror can give the follower its
+                // own rows. They are turned off while the follower cannot receive rows.
+                if !group.followers_without_packet_ins.contains(port) {
                     flows.insert(lookup_flows::report_flow(*keys));
                 }
             }
@@ -258,8 +264,8 @@ impl Lookup {
                 exceptions.extend(bindings.source_only.iter().map(|(ip, _)| (*ip, None)));
             }
             for (ip, mac) in exceptions {
-                let lookup = lookup_fields(*source, ip, self.ipv6_register);
-                flows.insert(lookup_flows::exception_flow(lookup, mac));
+                let neighbour_match = lookup_fields(*source, ip, self.ipv6_register);
+                flows.insert(lookup_flows::exception_flow(neighbour_match, mac));
             }
         }
         Ok(flows)
@@ -267,7 +273,7 @@ impl Lookup {
 
     /// Returns the `(deletions, additions)` needed to install `flows`. `reinstall_all` re-adds
     /// flows that are already installed. Additions always include the lease, so that every flow is
-    /// covered by it.
+    /// removed when the lease expires.
     #[must_use]
     pub fn changes<'a>(
         &'a self,
@@ -303,7 +309,7 @@ impl Lookup {
                 .values()
                 .find_map(|routers| routers.followers.get(&keys))
         };
-        self.used
+        self.lookup_usage
             .take_qualified(now)
             .into_iter()
             .filter_map(|(keys, ip)| Some((Arc::clone(port(keys)?), ip)))
@@ -313,10 +319,12 @@ impl Lookup {
     /// Returns the match for a neighbour that `source` has learnt and that has no exception flow.
     fn shared_neighbour_match(&self, source: PortKeys) -> Option<Fields> {
         let learnt_ips = &self.bindings.get(&source)?.dynamic;
+        let has_exception =
+            |fields: &Fields| self.installed.iter().any(|flow| flow.fields == *fields);
         learnt_ips
             .iter()
             .map(|ip| lookup_fields(source, *ip, self.ipv6_register))
-            .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup))
+            .find(|fields| !has_exception(fields))
     }
 
     /// Builds a trace that verifies the installed flows, using one follower and a neighbour known
@@ -328,16 +336,19 @@ impl Lookup {
         let PortKeys { datapath, port } = followers.keys().next()?;
         let neighbour_match = self.shared_neighbour_match(*source);
 
-        // The first lookup is for the random address, and must reach our flows. The
-        // second skips the follower's own rows, and must reach the source's flow.
+        // First look up the random address. It has no row, so the trace must reach our flows.
         let mut actions = format!("resubmit(,{})", self.binding_table);
+        // Then look up the known neighbour, starting at `FOLLOWER_TABLE` to skip the follower's own
+        // rows. The trace must reach the source's flow.
         for (field, value) in neighbour_match.iter().flatten() {
-            // Registers 0 to 7 hold the next hop.
-            if let Field::Reg(number @ ..8) = field {
+            if let Field::Reg(number) = field
+                && *number < NEXT_HOP_REGISTER_COUNT
+            {
                 actions += &format!(",set_field:{value}->reg{number}");
             }
         }
         Some(Check {
+            // OVN keeps the output port in reg15. The next hop starts in reg0 or reg4.
             flow: format!(
                 "in_port=LOCAL,metadata={datapath},reg15={port},\
                  reg0={random_address},reg4={random_address}"

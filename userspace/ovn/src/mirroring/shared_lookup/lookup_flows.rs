@@ -4,17 +4,17 @@
 //! | table | match | actions |
 //! | --- | --- | --- |
 //! | OVN's bindings | no binding has set `eth.dst` | go to 200 |
-//! | 200 | a follower's external port | go to 201 with the source's keys, then to 202 |
-//! | 201 | an exception | set its MAC, if it has one |
+//! | 200 | a follower's external port | look up the address in 201 as if this were the source's port, then go to 202 |
+//! | 201 | an address with an exception | set `eth.dst` to the replacement MAC, if any |
 //! | 201 | any other address | go to OVN's bindings |
-//! | 202 | `eth.dst` is the broadcast address | clear it |
-//! | 202 | a follower's external port, and `eth.dst` is set now | metered packet-in |
-//! | 204 | a packet-out from the agent | the lease, which owns all of the above, and its spacer |
+//! | 202 | `eth.dst` is the broadcast address | clear `eth.dst`, so that the lookup misses |
+//! | 202 | a follower's external port, and a MAC was found | report the use to the agent with a metered packet-in |
+//! | 204 | a packet-out from the agent | renew the lease and its spacer |
 //!
 //! An *exception* is an address for which followers must not use the source's binding.
 //!
 //! The *lease* is a flow that the agent keeps alive. When it times out, Open vSwitch deletes the
-//! flows that it owns. It works like the steering lease, whose module explains the *spacer* flow.
+//! other flows above. It works like the steering lease, whose module explains the *spacer* flow.
 //!
 //! Table 203 is reserved for version 0.4.0, which would reject a foreign flow there after a
 //! rollback.
@@ -28,7 +28,7 @@ use crate::{
         Cookie,
         pipeline::{
             Field, Fields,
-            PipelineAction::{self, Exit, Owns, PacketIn, Resubmit, Set},
+            PipelineAction::{self, Exit, OwnsFlows, PacketIn, Resubmit, Set},
             PipelineFlow,
         },
     },
@@ -72,7 +72,7 @@ fn flow(table: u8, priority: u16, fields: Fields, actions: Vec<PipelineAction>) 
 
 /// Matches a lookup miss. Routers also use this table for `lookup_arp_ip`, to decide whether to
 /// learn, but that action does not clear `eth.dst`.
-pub(super) fn miss_fields() -> Fields {
+pub(super) fn lookup_miss_match() -> Fields {
     [(Field::EthDst, 0)].into()
 }
 
@@ -82,7 +82,7 @@ pub(super) fn common_flows(binding_table: u8) -> [PipelineFlow; 4] {
         flow(
             binding_table,
             DEFAULT_PRIORITY,
-            miss_fields(),
+            lookup_miss_match(),
             vec![Resubmit(FOLLOWER_TABLE)],
         ),
         flow(
@@ -92,9 +92,14 @@ pub(super) fn common_flows(binding_table: u8) -> [PipelineFlow; 4] {
             vec![Resubmit(binding_table)],
         ),
         // The source has no binding either, so there is nothing to report.
-        flow(REPORT_TABLE, NO_REPORT_PRIORITY, miss_fields(), Vec::new()),
-        // A forged binding must not make a follower flood its packets. The follower resolves
-        // instead.
+        flow(
+            REPORT_TABLE,
+            NO_REPORT_PRIORITY,
+            lookup_miss_match(),
+            Vec::new(),
+        ),
+        // A forged binding must not make a follower flood its packets. Treat it as a miss, so that
+        // the follower sends its own ARP request or NS.
         flow(
             REPORT_TABLE,
             NO_REPORT_PRIORITY,
@@ -107,12 +112,12 @@ pub(super) fn common_flows(binding_table: u8) -> [PipelineFlow; 4] {
 /// The lease and its spacer, which sorts directly after the lease.
 pub(super) fn lease_and_spacer(binding_table: u8) -> [PipelineFlow; 2] {
     // Register 0 selects the flow: 0 for the lease and 1 for the spacer. A renewal hits both, which
-    // resets their idle timers. The `Owns` actions follow `Exit`, so they never run. They only make
+    // resets their idle timers. The `OwnsFlows` actions follow `Exit`, so they never run. They only make
     // Open vSwitch delete our flows in those tables together with the lease.
     let selector = Field::Reg(0);
     let mut actions = vec![Set(selector, 1), Resubmit(LEASE_TABLE), Exit];
     for table in [binding_table, FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE] {
-        actions.push(Owns(table, COOKIE));
+        actions.push(OwnsFlows(table, COOKIE));
     }
     let lease_flow = |selector_value, actions| PipelineFlow {
         cookie: LEASE_COOKIE,
@@ -183,7 +188,8 @@ pub const fn is_exception(table: u8, priority: u16) -> bool {
     table == SOURCE_TABLE && priority == EXCEPTION_PRIORITY
 }
 
-/// The flow that repeats a follower's lookup with the source's keys, then restores its own.
+/// The flow that repeats a follower's lookup with the source's datapath and port IDs, then restores
+/// the follower's own.
 pub(super) fn follower_flow(follower: PortKeys, source: PortKeys) -> PipelineFlow {
     let actions = vec![
         Set(Field::Metadata, source.datapath),

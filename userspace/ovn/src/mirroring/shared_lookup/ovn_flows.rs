@@ -56,7 +56,8 @@ pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
 /// Searches a router's flows for the table that `get_arp` resubmits to.
 #[must_use]
 pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
-    // The second resubmit is the `next` that follows the lookup.
+    // OVN compiles `get_arp(...); next;` to three actions: clear the destination MAC, resubmit to
+    // the binding table, and resubmit to the next table.
     flows
         .iter()
         .flat_map(|flow| flow.actions.windows(3))

@@ -58,7 +58,7 @@ fn setup() -> (Lookup, Groups) {
         source: Cookie(SOURCE_COOKIE),
         followers: [("blue".into(), Cookie(FOLLOWER_COOKIE))].into(),
         exceptions: Exceptions::new(),
-        muted: [].into(),
+        followers_without_packet_ins: [].into(),
     };
     let mut lookup = Lookup::new(PORT_TABLE, BINDING_TABLE);
     let groups = [("br-ex".into(), group)].into();
@@ -73,16 +73,15 @@ fn setup() -> (Lookup, Groups) {
 }
 
 #[test]
-fn source_with_missing_reused_or_ambiguous_key_is_skipped() {
+fn source_with_missing_reused_or_ambiguous_tunnel_key_is_skipped() {
     let other = PortKeys {
         datapath: 5,
         port: 2,
     };
-    for event in [
-        Deleted(port_flow(SOURCE_COOKIE, SOURCE)),
-        Present(port_flow(OTHER_PORT_COOKIE, SOURCE)),
-        Present(port_flow(SOURCE_COOKIE, other)),
-    ] {
+    let missing = Deleted(port_flow(SOURCE_COOKIE, SOURCE));
+    let reused = Present(port_flow(OTHER_PORT_COOKIE, SOURCE));
+    let ambiguous = Present(port_flow(SOURCE_COOKIE, other));
+    for event in [missing, reused, ambiguous] {
         let (mut lookup, groups) = setup();
         assert!(
             lookup
@@ -111,7 +110,10 @@ fn static_binding_is_excluded_in_every_register_layout() {
             lookup
                 .flows(&groups)
                 .unwrap()
-                .contains(&lookup_flows::exception_flow(flow.fields, None))
+                .contains(&lookup_flows::exception_flow(
+                    flow.fields,
+                    /* mac */ None
+                ))
         );
     }
 }
@@ -149,7 +151,7 @@ fn packet_in(lookup: &mut Lookup, ip: &str) -> PipelineEvent {
 }
 
 #[test]
-fn only_repeated_use_qualifies_for_row() {
+fn occasional_use_must_span_five_seconds_to_qualify_for_row() {
     for ip in ["10.0.0.1", "fd00::1"] {
         let (mut lookup, _) = setup();
         let packet = packet_in(&mut lookup, ip);
@@ -158,8 +160,8 @@ fn only_repeated_use_qualifies_for_row() {
         }
         assert_eq!(lookup.take_used_pairs(Millis(20_000)), []);
         lookup.apply(packet, Millis(30_000)).unwrap();
-        let pair = ("blue".into(), ip.parse().unwrap());
-        assert_eq!(lookup.take_used_pairs(Millis(30_000)), [pair]);
+        let port_and_neighbour = ("blue".into(), ip.parse().unwrap());
+        assert_eq!(lookup.take_used_pairs(Millis(30_000)), [port_and_neighbour]);
         assert_eq!(lookup.take_used_pairs(Millis(33_000)), []);
     }
 }
@@ -183,11 +185,11 @@ fn stream_at_meter_rate_qualifies_after_two_seconds() {
 }
 
 #[test]
-fn muted_follower_uses_lookup_without_meter() {
+fn follower_uses_lookup_without_meter_after_mirroring_ends() {
     let (lookup, mut groups) = setup();
     assert_eq!(meters(&lookup.flows(&groups).unwrap()).len(), 1);
     for group in groups.values_mut() {
-        group.end_mirroring();
+        group.continue_without_mirror();
     }
     let flows = lookup.flows(&groups).unwrap();
     assert!(meters(&flows).is_empty());

@@ -38,15 +38,15 @@ pub struct Group {
     pub exceptions: Exceptions,
     /// External ports of followers that cannot currently receive rows and therefore do not send
     /// packet-ins.
-    pub muted: BTreeSet<Arc<str>>,
+    pub followers_without_packet_ins: BTreeSet<Arc<str>>,
 }
 
 impl Group {
     /// Prepares the group to run without a mirror, when rows are not copied. MAC overrides are
     /// cleared so that followers resolve those neighbours themselves, since nothing would update an
     /// override after a failover.
-    pub fn end_mirroring(&mut self) {
-        self.muted = self.followers.keys().cloned().collect();
+    pub fn continue_without_mirror(&mut self) {
+        self.followers_without_packet_ins = self.followers.keys().cloned().collect();
         for mac in self.exceptions.values_mut() {
             *mac = None;
         }
@@ -57,7 +57,10 @@ impl Group {
     #[must_use]
     pub fn needs_mirror(&self) -> bool {
         self.exceptions.values().any(Option::is_some)
-            || self.followers.keys().any(|port| !self.muted.contains(port))
+            || self
+                .followers
+                .keys()
+                .any(|port| !self.followers_without_packet_ins.contains(port))
     }
 }
 
@@ -82,7 +85,7 @@ pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -
                 source: cookie(&bridge.source)?,
                 followers: bridge.followers.iter().filter_map(follower).collect(),
                 exceptions: Exceptions::new(),
-                muted: BTreeSet::new(),
+                followers_without_packet_ins: BTreeSet::new(),
             };
             Some((Arc::clone(&bridge.bridge), group))
         })

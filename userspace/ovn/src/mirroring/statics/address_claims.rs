@@ -45,7 +45,7 @@ impl Claims {
 
     /// Records that the local node, `claimant`, also reports `ip`, which freezes the static
     /// bindings for it. Does nothing unless another node has reported `ip`.
-    pub(super) fn contest(&mut self, ip: IpAddr, claimant: &Arc<str>) {
+    pub(super) fn add_competing_local_claim(&mut self, ip: IpAddr, claimant: &Arc<str>) {
         if self.0.contains_key(&ip) {
             self.add(ip, None, claimant);
         }

@@ -4,7 +4,7 @@
 //! Some fabrics answer every ARP request and NS with their own MAC and only forward traffic sent to
 //! that MAC. On such a fabric, a static binding to the node's real MAC drops all traffic, and the
 //! router never sends a request that would reveal the problem. Routers therefore resolve nodes
-//! themselves until the host or the source has confirmed a MAC. Confirmation is entirely passive.
+//! themselves until the host or the source has confirmed a MAC. This module sends no frames.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -64,8 +64,8 @@ fn is_trusted(addresses: &Addresses, is_in_family: fn(&IpAddr) -> bool) -> bool 
 #[derive(Clone, Debug, Default)]
 pub struct Confirmations {
     bridges: BTreeMap<Arc<str>, Addresses>,
-    /// Whether [`inherit`](Self::inherit) has yet to check the latest plan against existing rows.
-    needs_inherit: bool,
+    /// Whether the latest plan has yet to be compared with the static bindings that already exist.
+    must_check_existing_rows: bool,
 }
 
 impl Confirmations {
@@ -73,14 +73,15 @@ impl Confirmations {
     /// proxied addresses removed.
     ///
     /// On bridges where `uses_static_rows` is true, one confirmed node is enough to enable rows for
-    /// all unresolved nodes in its IP family. This is disabled if any node is contradicted, because
-    /// a fabric may only proxy for nodes in other racks.
+    /// all unresolved nodes in its IP family. That does not apply if an unconfirmed node has
+    /// resolved to a different MAC than its Node object has: a fabric might answer for the nodes in
+    /// other racks, but not for those in this one.
     pub fn plan(
         &mut self,
         wanted: &WantedBindings,
         uses_static_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
-        self.needs_inherit = true;
+        self.must_check_existing_rows = true;
         let mut previous_by_bridge = std::mem::take(&mut self.bridges);
         let mut planned = wanted.clone();
         for (bridge, bindings) in &mut planned.bridges {
@@ -120,7 +121,7 @@ impl Confirmations {
     /// Trusts unconfirmed addresses that already have one of our static bindings. Call this once
     /// the rows are loaded. Returns whether `plan` must be called again.
     pub fn inherit(&mut self, rows: &StaticBindings) -> bool {
-        if !std::mem::take(&mut self.needs_inherit) {
+        if !std::mem::take(&mut self.must_check_existing_rows) {
             return false;
         }
         let mut is_changed = false;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::{
-    Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
+    Mode, Owner, Reason, RowWrite, StaticRow, Treatment as RouterState,
     address_claims::WantedBinding,
     known_ports::{Key, PortId},
     wanted::BridgeBindings,
@@ -60,7 +60,8 @@ pub(super) fn wanted_on_bridge(
     })
 }
 
-/// The action to take on our rows for one port and address. Never applied to masquerade addresses.
+/// The action to take on our rows for one port and address. It is never applied to the internal
+/// addresses in OVN-Kubernetes' masquerade subnets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     /// Leave the rows as they are.
@@ -79,21 +80,22 @@ pub(super) enum Rule {
 /// Selects the rule for one port and address. `wanted_binding` is the result of `wanted_on_bridge`,
 /// and `nodes_known` is false until a Node object has been read.
 pub(super) const fn choose_rule(
-    treatment: Treatment,
+    router_state: RouterState,
     mode: Mode,
     wanted_binding: Option<WantedBinding>,
     nodes_known: bool,
 ) -> Rule {
-    match (treatment, mode, wanted_binding) {
-        (Treatment::Leaving, ..) => Rule::Remove(Reason::Leaving),
-        (Treatment::Gone | Treatment::Recreated, ..) => Rule::Remove(Reason::Gone),
-        (Treatment::Paused, ..) => Rule::Leave,
+    match (router_state, mode, wanted_binding) {
+        // The router is no longer a follower.
+        (RouterState::Leaving, ..) => Rule::Remove(Reason::Leaving),
+        (RouterState::Gone | RouterState::Recreated, ..) => Rule::Remove(Reason::Gone),
+        (RouterState::Paused, ..) => Rule::Leave,
         (_, Mode::Withdraw, _) => Rule::Remove(Reason::Withdrawn),
         // The default network's router is the source, so it learns the nodes' MACs itself.
-        (Treatment::DefaultSource, ..) if nodes_known => Rule::Remove(Reason::DefaultSource),
-        (Treatment::DefaultSource, ..) | (_, _, Some(WantedBinding::Keep)) => Rule::Leave,
+        (RouterState::DefaultSource, ..) if nodes_known => Rule::Remove(Reason::DefaultSource),
+        (RouterState::DefaultSource, ..) | (_, _, Some(WantedBinding::Keep)) => Rule::Leave,
         (_, _, None) => Rule::Remove(Reason::NoNode),
-        (Treatment::Follower, Mode::Write, Some(WantedBinding::Binding(mac))) => {
+        (RouterState::Follower, Mode::Write, Some(WantedBinding::Binding(mac))) => {
             Rule::Ensure { mac, insert: true }
         }
         // Otherwise, correct existing rows without adding new ones.

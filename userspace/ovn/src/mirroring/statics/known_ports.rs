@@ -21,7 +21,7 @@ pub(super) struct Key {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
-    /// The port's bridge and treatment, or `None` if the agent does not manage this port.
+    /// The port's bridge and what to do with its rows, or `None` if the port is not managed.
     pub(super) target: Option<Target>,
     /// Rows that neighsteer wrote for this port.
     pub(super) our_rows: usize,
@@ -33,12 +33,12 @@ pub(super) struct Port {
     /// row deleted or renamed.
     pub(super) backoff_until: Option<Millis>,
     /// How many consecutive transactions found the `Logical_Router_Port` row gone or renamed.
-    pub(super) guard_failures: u32,
+    pub(super) missing_port_failures: u32,
 }
 
 impl Port {
-    /// Returns the row counter for `owner`, if any. Rows from earlier releases are counted under
-    /// `our_rows`.
+    /// Returns the row counter for `owner`. Rows from earlier releases count as ours. Rows for
+    /// masquerade addresses have no `owner` and no counter.
     pub(super) fn counter_for(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
         match owner? {
             Owner::Ours | Owner::Earlier => Some(&mut self.our_rows),
@@ -50,7 +50,8 @@ impl Port {
         Some(self.target.as_ref()?.treatment)
     }
 
-    pub(super) fn is_urgent(&self) -> bool {
+    /// Whether our rows for this port must be deleted immediately.
+    pub(super) fn needs_cleanup(&self) -> bool {
         self.treatment().is_some_and(Treatment::is_urgent)
     }
 }

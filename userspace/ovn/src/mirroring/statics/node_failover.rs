@@ -550,9 +550,10 @@ mod tests {
     fn node_update_supersedes_earlier_claims() {
         let mut failovers = watching_mac_a();
         claim_and_probe(&mut failovers, MAC_B, 1, &[MAC_B]);
+        let updated_mac = Mac([2, 0, 0, 0, 0, 0x66]);
         assert_eq!(
-            planned_binding(&mut failovers, FORGED, 5_000),
-            WantedBinding::Binding(FORGED)
+            planned_binding(&mut failovers, updated_mac, 5_000),
+            WantedBinding::Binding(updated_mac)
         );
         assert_eq!(claim_and_probe(&mut failovers, MAC_B, 5_000, &[MAC_B]), []);
     }

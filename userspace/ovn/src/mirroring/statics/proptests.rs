@@ -1,15 +1,16 @@
-//! Property tests that run random event sequences against a model server and compare the state
-//! machine with a full recomputation.
+//! Property tests for the static bindings. They run random event sequences against a model server
+//! and compare the writes of the `StaticBindings` state machine with a full recomputation.
 
 use std::net::IpAddr;
 
-use proptest::prelude::*;
+use proptest::{prelude::*, sample::select};
 
 use super::{
     Mode, RowOperation, Settings, Treatment, WantedBinding,
     tests::{Harness, MAC_A, MAC_B, target, uuid, wanted_bindings},
 };
 use crate::{
+    ids::Mac,
     mirroring::{
         statics::{RowWrite, Target, tests::server::Notification},
         writer::FailureKind,
@@ -33,6 +34,7 @@ const NODE_ADDRESSES: usize = 4;
 const PORTS: [&str; 4] = ["rtoe-GR_0", "rtoe-GR_1", "rtoe-GR_2", "rtos-node"];
 /// How many of `PORTS` are gateway router ports.
 const GATEWAY_PORTS: usize = 3;
+/// The roles that decide whether a port's rows are inserted, maintained, ignored or deleted.
 const TREATMENTS: [Treatment; 8] = [
     Treatment::Follower,
     Treatment::UplinkSource,
@@ -44,65 +46,84 @@ const TREATMENTS: [Treatment; 8] = [
     Treatment::Gone,
 ];
 
-/// One event of a generated history. `address`, `port` and `treatment` index the constants above.
-/// `wanted`, `mac`, `mode` and `kind` index the choices in `World::step`.
+/// One event of a generated history. `address` indexes `ADDRESSES`, and `port` indexes `PORTS`.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// A node address is assigned a MAC, marked as `Keep`, or removed.
-    SetNodeAddress { address: usize, wanted: usize },
+    SetNodeAddress {
+        address: usize,
+        wanted: Option<WantedBinding>,
+    },
     /// The node inventory is lost or restored.
     ToggleInventory,
     /// Another client writes a row. `overrides` is its `override_dynamic_mac` column.
     ForeignWrite {
         port: usize,
         address: usize,
-        mac: u8,
+        mac: Option<Mac>,
         overrides: bool,
     },
     /// Another client deletes a row.
     ForeignDelete { port: usize, address: usize },
-    /// A port's treatment changes, or the port is recreated.
-    SetTreatment { port: usize, treatment: usize },
+    /// A port gets another role, which decides how its rows are treated, or it is recreated.
+    SetTreatment { port: usize, treatment: Treatment },
     /// A port is deleted without notifying the agent.
     DeletePort { port: usize },
     /// The mode changes.
-    SetMode { mode: usize },
+    SetMode { mode: Mode },
     /// Time passes.
     Advance { ms: u32 },
-    /// The driver reads up to this many messages from the server.
+    /// The agent reads up to this many messages from the server.
     Read { messages: usize },
     /// A transaction's outcome is delivered ahead of its row changes.
     DeliverOutcomeEarly,
-    /// The driver sends one transaction.
+    /// The agent sends one transaction.
     Send,
     /// The connection drops and a new snapshot is loaded.
     Reconnect { lost_messages: usize },
     /// The next transaction is refused.
-    RefuseNext { kind: usize },
+    RefuseNext { kind: FailureKind },
 }
 
 /// Generates one event. The number before each arrow is its relative weight.
 fn step() -> impl Strategy<Value = Step> {
     let address = 0..ADDRESSES.len();
     let port = 0..PORTS.len();
+    let wanted = select(vec![
+        Some(WantedBinding::Binding(MAC_A)),
+        Some(WantedBinding::Binding(MAC_B)),
+        Some(WantedBinding::Keep),
+        None,
+    ]);
+    let mac = select(vec![None, Some(MAC_A), Some(MAC_B)]);
+    let mode = prop_oneof![
+        4 => Just(Mode::Write),
+        1 => Just(Mode::Retain),
+        1 => Just(Mode::Withdraw),
+    ];
+    let failure = select(vec![
+        FailureKind::Unavailable,
+        FailureKind::Constraint,
+        FailureKind::GuardFailed,
+    ]);
     prop_oneof![
-        6 => (0..NODE_ADDRESSES, 0..4_usize)
+        6 => (0..NODE_ADDRESSES, wanted)
             .prop_map(|(address, wanted)| Step::SetNodeAddress { address, wanted }),
         1 => Just(Step::ToggleInventory),
-        3 => (port.clone(), address.clone(), 0..3_u8, any::<bool>()).prop_map(
+        3 => (port.clone(), address.clone(), mac, any::<bool>()).prop_map(
             |(port, address, mac, overrides)| Step::ForeignWrite { port, address, mac, overrides }
         ),
         3 => (port, address).prop_map(|(port, address)| Step::ForeignDelete { port, address }),
-        3 => (0..GATEWAY_PORTS, 0..TREATMENTS.len())
+        3 => (0..GATEWAY_PORTS, select(TREATMENTS.to_vec()))
             .prop_map(|(port, treatment)| Step::SetTreatment { port, treatment }),
         1 => (0..GATEWAY_PORTS).prop_map(|port| Step::DeletePort { port }),
-        1 => (0..6_usize).prop_map(|mode| Step::SetMode { mode }),
+        1 => mode.prop_map(|mode| Step::SetMode { mode }),
         4 => prop_oneof![0..300_u32, 0..20_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::DeliverOutcomeEarly),
         8 => Just(Step::Send),
         1 => (0..6_usize).prop_map(|lost_messages| Step::Reconnect { lost_messages }),
-        1 => (0..3_usize).prop_map(|kind| Step::RefuseNext { kind }),
+        1 => failure.prop_map(|kind| Step::RefuseNext { kind }),
     ]
 }
 
@@ -116,12 +137,12 @@ struct World {
 }
 
 impl World {
-    fn new(reports_faulty_rows: bool, chunk_rows: usize) -> Self {
+    fn new(errors_identify_rows: bool, rows_per_transaction: usize) -> Self {
         let mut harness = Harness::new(Settings {
-            chunk_rows,
+            chunk_rows: rows_per_transaction,
             ..Settings::default()
         });
-        harness.server.reports_faulty_rows = reports_faulty_rows;
+        harness.server.errors_identify_rows = errors_identify_rows;
         harness.machine.on_synced(harness.now);
         let mut world = Self {
             harness,
@@ -135,7 +156,7 @@ impl World {
         world
     }
 
-    /// The ports, as the driver would find them.
+    /// The ports, as the agent would find them.
     fn targets(&self) -> Vec<Target> {
         let remembered = self.harness.machine.remembered_ports();
         let targets = (0..GATEWAY_PORTS).map(|index| {
@@ -152,7 +173,7 @@ impl World {
     }
 
     fn set_targets(&mut self) {
-        // The driver reports targets once it has seen all of their rows.
+        // The agent reports targets once it has seen all of their rows.
         while self.harness.deliver_next() {}
         let targets = self.targets();
         self.harness.set_targets(targets);
@@ -170,13 +191,7 @@ impl World {
             Step::SetNodeAddress { address, wanted } => {
                 let ip: IpAddr = ADDRESSES[address].parse().unwrap();
                 self.nodes.retain(|(known, _)| *known != ip);
-                let choices = [
-                    Some(WantedBinding::Binding(MAC_A)),
-                    Some(WantedBinding::Binding(MAC_B)),
-                    Some(WantedBinding::Keep),
-                    None,
-                ];
-                if let Some(binding) = choices[wanted] {
+                if let Some(binding) = wanted {
                     self.nodes.push((ip, binding));
                 }
                 self.set_wanted();
@@ -191,14 +206,8 @@ impl World {
                 mac,
                 overrides,
             } => {
-                let macs = [None, Some(MAC_A), Some(MAC_B)];
                 let server = &mut self.harness.server;
-                server.put(
-                    PORTS[port],
-                    ADDRESSES[address],
-                    macs[usize::from(mac)],
-                    overrides,
-                );
+                server.put(PORTS[port], ADDRESSES[address], mac, overrides);
             }
             Step::ForeignDelete { port, address } => {
                 if let Some(uuid) = self.harness.server.find(PORTS[port], ADDRESSES[address]) {
@@ -206,7 +215,6 @@ impl World {
                 }
             }
             Step::SetTreatment { port, treatment } => {
-                let treatment = TREATMENTS[treatment];
                 let is_gone = |treatment| treatment == Treatment::Gone;
                 if is_gone(self.treatments[port]) != is_gone(treatment) {
                     self.generation[port] += 1;
@@ -221,9 +229,6 @@ impl World {
                 self.harness.server.ports.remove(PORTS[port]);
             }
             Step::SetMode { mode } => {
-                let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
-                // Larger indices also select `Write`, which makes it the most common mode.
-                let mode = modes.get(mode).copied().unwrap_or(Mode::Write);
                 self.harness.set_mode(mode);
             }
             Step::Advance { ms } => self.harness.now = self.harness.now.after(ms.into()),
@@ -246,12 +251,7 @@ impl World {
             }
             Step::Reconnect { lost_messages } => self.reconnect(lost_messages),
             Step::RefuseNext { kind } => {
-                let kinds = [
-                    FailureKind::Unavailable,
-                    FailureKind::Constraint,
-                    FailureKind::GuardFailed,
-                ];
-                self.harness.server.next_failure = Some(kinds[kind]);
+                self.harness.server.next_failure = Some(kind);
             }
         }
     }
@@ -327,8 +327,8 @@ impl World {
     }
 }
 
-fn run(steps: &[Step], reports_faulty_rows: bool, chunk_rows: usize) -> World {
-    let mut world = World::new(reports_faulty_rows, chunk_rows);
+fn run(steps: &[Step], errors_identify_rows: bool, rows_per_transaction: usize) -> World {
+    let mut world = World::new(errors_identify_rows, rows_per_transaction);
     for step in steps {
         world.step(*step);
     }
@@ -348,12 +348,12 @@ proptest! {
     #[test]
     fn any_history_converges_to_recomputed_state(
         steps in prop::collection::vec(step(), 1..80),
-        reports_faulty_rows: bool,
-        chunk_rows in 1..6_usize,
+        errors_identify_rows: bool,
+        rows_per_transaction in 1..6_usize,
     ) {
-        let mut world = run(&steps, reports_faulty_rows, chunk_rows);
+        let mut world = run(&steps, errors_identify_rows, rows_per_transaction);
         world.converge();
-        prop_assert_eq!(world.harness.recomputed_writes(), []);
+        prop_assert_eq!(world.harness.writes_still_needed(), []);
         prop_assert!(world.harness.machine.is_idle());
         prop_assert_eq!(world.harness.machine.next_deadline(), None);
         let transactions = world.harness.server.transactions;
@@ -361,18 +361,18 @@ proptest! {
         prop_assert_eq!(world.harness.server.transactions, transactions);
     }
 
-    /// Once the batching window closes, the planned writes match the recomputed ones, except for
-    /// rows in backoff.
+    /// Once the batching window and every backoff have ended, the planned writes match the
+    /// recomputed ones.
     #[test]
     fn incremental_plan_matches_recomputation(steps in prop::collection::vec(step(), 1..60)) {
-        let reports_faulty_rows = true;
-        let mut world = run(&steps, reports_faulty_rows, usize::MAX);
+        let errors_identify_rows = true;
+        let mut world = run(&steps, errors_identify_rows, usize::MAX);
         world.harness.machine.on_disconnect();
         let lost_messages = 0;
         world.reconnect(lost_messages);
         while world.harness.deliver_next() {}
         world.set_targets();
-        let recomputed = world.harness.recomputed_writes();
+        let recomputed = world.harness.writes_still_needed();
         // Outlast the batching window and every backoff.
         world.harness.now = world.harness.now.after(700_000);
         let mut planned = Vec::new();

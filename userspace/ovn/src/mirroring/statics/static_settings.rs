@@ -22,6 +22,43 @@ pub struct Settings {
     pub masquerade: Masquerade,
 }
 
+// The fields are released API and cannot be renamed, so these methods give them clearer names.
+impl Settings {
+    /// Sets the batching window.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_batching(mut self, debounce_ms: u64, max_delay_ms: u64) -> Self {
+        self.gather_ms = debounce_ms;
+        self.most_gather_ms = max_delay_ms;
+        self
+    }
+
+    /// Sets how long to wait for the OVSDB monitor to report a commit.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_report_wait_ms(mut self, wait_ms: u64) -> Self {
+        self.unseen_ms = wait_ms;
+        self
+    }
+
+    /// The quiet period after which changes are written.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn debounce_ms(&self) -> u64 {
+        self.gather_ms
+    }
+
+    /// The longest that batching may delay a change.
+    pub(super) const fn max_delay_ms(&self) -> u64 {
+        self.most_gather_ms
+    }
+
+    /// How long to wait for the OVSDB monitor to report a commit.
+    pub(super) const fn report_wait_ms(&self) -> u64 {
+        self.unseen_ms
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {

@@ -1,4 +1,7 @@
 //! Describes static binding writes and the reasons for them, and converts them to OVSDB operations.
+//!
+//! Our rows have a *mark* that distinguishes them from other programs' rows: a special UUID that
+//! contains the MAC, and a `mac` column in upper case.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -153,7 +156,8 @@ mod tests {
             \"logical_port\" and \"ip\".  First row, with UUID \
             f81af6d2-0e68-4ddd-b86d-81a971952877, existed in the database before this transaction \
             and was not modified by the transaction.";
-        assert_eq!(batch().blame(details), [2]);
+        let rejected_indices = batch().blame(details);
+        assert_eq!(rejected_indices, [2]);
     }
 
     #[test]

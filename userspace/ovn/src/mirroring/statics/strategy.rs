@@ -54,8 +54,7 @@ pub enum StrategyReason {
     },
     /// The static bindings exceed the limit, and this northd version may scale quadratically.
     #[error(
-        "{rows} static bindings exceed the limit of {bound}, and {} quadratically as more are \
-         added (this is fixed in OVN 25.03)",
+        "{rows} static bindings exceed the limit of {bound}, and {} (this is fixed in OVN 25.03)",
         slowdown_text(version.as_deref())
     )]
     ManyRows {
@@ -71,8 +70,9 @@ pub enum StrategyReason {
 /// The part of the `ManyRows` message that depends on whether the OVN version is known.
 fn slowdown_text(version: Option<&str>) -> String {
     match version {
-        Some(version) => format!("OVN {version} slows down"),
-        None => "OVN, whose version is unknown, may slow down".to_owned(),
+        Some(version) => format!("OVN {version} slows down quadratically as more are added"),
+        None => "OVN, whose version is unknown, may slow down quadratically as more are added"
+            .to_owned(),
     }
 }
 
@@ -87,10 +87,10 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
 
 /// Chooses between static bindings and on-demand resolution, and returns the reason.
 ///
-/// `configured` is `--node-bindings`, `rows` is the number of static bindings needed, and `bound`
-/// is the limit before OVN 25.03. A missing or invalid `version` is treated as old, because
-/// on-demand resolution works everywhere, whereas too many static bindings make an old northd
-/// unusable.
+/// `configured` is `--node-bindings`, `rows` is the number of static bindings needed, and `limit`
+/// applies before OVN 25.03. A missing or invalid `version` is treated as old,
+/// because on-demand resolution works everywhere, whereas too many static bindings make an old
+/// northd unusable.
 ///
 /// `current` is the active strategy and provides hysteresis. Static bindings are only re-enabled at
 /// 20% below the limit, so that adding or removing one node does not rewrite everything.
@@ -99,7 +99,7 @@ pub fn strategy(
     configured: Strategy,
     version: Option<&str>,
     rows: usize,
-    bound: usize,
+    limit: usize,
     current: Option<Strategy>,
 ) -> (Strategy, StrategyReason) {
     if configured == Strategy::Asked {
@@ -110,17 +110,23 @@ pub fn strategy(
         return (Strategy::Static, StrategyReason::NewOvn { version });
     }
 
-    let bound = match current {
-        Some(Strategy::Asked) => bound - bound / 5,
-        _ => bound,
+    let effective_limit = match current {
+        Some(Strategy::Asked) => limit - limit / 5,
+        _ => limit,
     };
-    if rows <= bound {
-        (Strategy::Static, StrategyReason::FewRows { rows, bound })
+    if rows <= effective_limit {
+        (
+            Strategy::Static,
+            StrategyReason::FewRows {
+                rows,
+                bound: effective_limit,
+            },
+        )
     } else {
         let version = version.map(str::to_owned);
         let reason = StrategyReason::ManyRows {
             rows,
-            bound,
+            bound: effective_limit,
             version,
         };
         (Strategy::Asked, reason)

@@ -49,7 +49,7 @@ pub enum Treatment {
 
 impl Treatment {
     /// Returns whether our rows must be deleted immediately. On OVN 23.03, a leftover row for a
-    /// deleted port stops northd.
+    /// deleted port stops northd from working.
     #[must_use]
     pub const fn is_urgent(self) -> bool {
         matches!(self, Self::Leaving | Self::Recreated | Self::Gone)
@@ -63,8 +63,8 @@ pub struct Target {
     pub port: Arc<str>,
     /// The UUID of the port's `Logical_Router_Port` row; `None` if the port is gone.
     pub port_row: Option<Uuid>,
-    /// The bridge whose nodes are bound on this port. `None` if the bridge mapping is missing or
-    /// the port is not on a local gateway router.
+    /// The bridge that determines which node IPs the port gets rows for. `None` if the bridge
+    /// mapping is missing or the port is not on a local gateway router.
     pub bridge: Option<Arc<str>>,
     /// How our static bindings on this port are handled.
     pub treatment: Treatment,
@@ -72,7 +72,7 @@ pub struct Target {
 
 impl Target {
     /// Sets the treatment to [`Treatment::Paused`], unless the port's rows must be deleted at once.
-    pub fn pause_unless_urgent(&mut self) {
+    pub fn keep_rows_unless_removal_is_urgent(&mut self) {
         if !self.treatment.is_urgent() {
             self.treatment = Treatment::Paused;
         }
@@ -146,7 +146,7 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
     // The southbound database still holds an earlier router with this name.
     // northd 23.03 would attach a leftover row to the old router's port and then be unable to
     // delete it.
-    if local.is_former_in_southbound {
+    if local.has_stale_datapath() {
         return Treatment::Recreated;
     }
     let is_default_network = local.network.is_none();
@@ -174,8 +174,8 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
     }
 
     match reason {
-        // Only leave if the northbound database clearly shows that the router is not a follower.
-        // Inconsistent or incomplete data is not enough.
+        // Only delete our rows if the northbound database clearly shows that the router is not a
+        // follower. Inconsistent or incomplete data is not enough.
         Some(SkipReason::NoFollower(_)) => Treatment::Leaving,
         _ => Treatment::Held,
     }

@@ -117,13 +117,15 @@ mod tests {
         ovsdb::Uuid,
     };
 
-    // Values for `is_gate_off`.
-    const GATE_OFF: bool = true;
-    const GATE_ON: bool = false;
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    enum FeatureGate {
+        On,
+        Off,
+    }
 
     /// Returns whether each `(network, address)` row is claimed.
     /// Network "gone" is recorded but has no router; "new" has a router but is not recorded.
-    fn claim_rows(rows: &[(&str, &str)], is_gate_off: bool) -> Vec<bool> {
+    fn claim_rows(rows: &[(&str, &str)], gate: FeatureGate) -> Vec<bool> {
         let port = |network| Arc::from(format!("rtoe-GR_{network}_node-1"));
         let node = Node::new(&[
             Network::default_network(),
@@ -148,7 +150,7 @@ mod tests {
             &recorded.into(),
             &local_routers,
             &masquerade,
-            |_| is_gate_off,
+            |_| gate == FeatureGate::Off,
         );
         rows.iter().map(|row| row.owner == Owner::Earlier).collect()
     }
@@ -156,8 +158,14 @@ mod tests {
     #[test]
     fn shared_row_is_claimed_unless_feature_gate_is_on() {
         let rows = ["blue", "green", "gone", "new"].map(|network| (network, "172.18.0.4"));
-        assert_eq!(claim_rows(&rows, GATE_OFF), [true, true, true, false]);
-        assert_eq!(claim_rows(&rows, GATE_ON), [false, false, true, false]);
+        assert_eq!(
+            claim_rows(&rows, FeatureGate::Off),
+            [true, true, true, false]
+        );
+        assert_eq!(
+            claim_rows(&rows, FeatureGate::On),
+            [false, false, true, false]
+        );
     }
 
     #[test]
@@ -184,8 +192,11 @@ mod tests {
     fn masquerade_and_single_port_rows_are_never_claimed() {
         for ip in ["169.254.0.4", "100.254.0.4", "172.18.128.4"] {
             let rows = ["blue", "green", "gone"].map(|network| (network, ip));
-            assert_eq!(claim_rows(&rows, GATE_OFF), [false; 3], "{ip}");
+            assert_eq!(claim_rows(&rows, FeatureGate::Off), [false; 3], "{ip}");
         }
-        assert_eq!(claim_rows(&[("blue", "172.18.0.4")], GATE_OFF), [false]);
+        assert_eq!(
+            claim_rows(&[("blue", "172.18.0.4")], FeatureGate::Off),
+            [false]
+        );
     }
 }

@@ -36,6 +36,13 @@ pub struct BridgeBindings {
 }
 
 impl BridgeBindings {
+    /// This node's addresses on the bridge's network.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn own_addresses(&self) -> &BTreeSet<IpAddr> {
+        &self.own
+    }
+
     /// The addresses for which every follower gets a row.
     fn bound_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.bindings
@@ -256,7 +263,8 @@ impl ExternalNetwork {
         let networks = routers()
             .filter(defines_subnets)
             .flat_map(|local| &local.networks);
-        // A host prefix is either a masquerade address, or among the group's `node_addresses`.
+        // Skip /32 and /128 addresses. They are either masquerade addresses, or node addresses that
+        // are added below.
         let router_ips = routers()
             .flat_map(|local| &local.networks)
             .filter(|network| !network.is_host())
@@ -398,7 +406,7 @@ impl<'a> Planner<'a> {
         // reports may belong to another node.
         for claimant in local_claimants {
             for ip in claimant.ips {
-                claims.contest(ip, claimant.node);
+                claims.add_competing_local_claim(ip, claimant.node);
             }
         }
         BridgeBindings {
@@ -431,9 +439,10 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Counts the desired static bindings. [`Treatment::Held`] routers are included because they become
-/// followers again once ovs-vswitchd has their ports, and restarting it should not change the
-/// strategy.
+/// Counts the desired static bindings.
+///
+/// While ovs-vswitchd restarts, followers lose their ports and become [`Treatment::Held`]. They
+/// still count, so that a restart does not affect the choice between static and on-demand bindings.
 #[must_use]
 pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
     targets

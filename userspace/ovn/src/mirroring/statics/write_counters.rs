@@ -53,7 +53,7 @@ pub struct Counters {
     pub transactions: u64,
     /// The subset of `transactions` that cleaned up leaving, deleted or recreated ports.
     pub urgent_transactions: u64,
-    /// Batching windows (`Settings::gather_ms`) that have closed, whether or not a write followed.
+    /// Batching windows that have closed, whether or not a write followed.
     pub windows: u64,
     /// Rows written.
     pub writes: Writes,

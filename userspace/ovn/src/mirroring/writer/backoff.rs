@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::base::time::Millis;
 
 /// How long a row's backoff history is kept after its last failure.
-pub(crate) const MEMORY_MS: u64 = 600_000;
+pub(crate) const HISTORY_RETENTION_MS: u64 = 600_000;
 
 /// An exponential backoff, in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Retry {
 
     /// Returns the delay after `failures` consecutive failures. `salt` adds up to 12.5% jitter so
     /// that rows that failed together are not retried together.
-    pub(crate) fn pause(self, failures: u32, salt: u64) -> u64 {
+    pub(crate) fn delay_ms(self, failures: u32, salt: u64) -> u64 {
         let factor = 1_u64.checked_shl(failures.saturating_sub(1));
         let delay_ms = self
             .first_ms
@@ -93,7 +93,7 @@ impl<K: Ord> Backoffs<K> {
         now: Millis,
     ) -> Millis {
         let backoff = self.0.entry(key).or_default();
-        if now.since(backoff.last_failure) > MEMORY_MS {
+        if now.since(backoff.last_failure) > HISTORY_RETENTION_MS {
             backoff.failures = 0;
         }
         backoff.failures = backoff.failures.saturating_add(1);
@@ -112,10 +112,10 @@ impl<K: Ord> Backoffs<K> {
         self.0.retain(|key, _| !is_gone(key));
     }
 
-    /// Removes expired backoffs that started more than [`MEMORY_MS`] ago.
+    /// Removes expired backoffs that started more than [`HISTORY_RETENTION_MS`] ago.
     pub(crate) fn purge(&mut self, now: Millis) {
         self.0.retain(|_, backoff| {
-            now < backoff.until || now.since(backoff.last_failure) <= MEMORY_MS
+            now < backoff.until || now.since(backoff.last_failure) <= HISTORY_RETENTION_MS
         });
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct CommittedBatch<K, W, R> {
 #[derive(Debug)]
 pub(crate) struct RejectedRows<K, R> {
     /// The offending rows and their backoff deadlines.
-    pub(crate) at_fault: Vec<(K, Millis)>,
+    pub(crate) offending: Vec<(K, Millis)>,
     /// The remaining rows, which can be retried.
     pub(crate) others: Vec<(K, R)>,
 }
@@ -169,7 +169,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Pops the next half to retry. Its rows must be sent in a transaction of their own.
-    pub(crate) fn pop_half(&mut self) -> Option<Vec<(K, R)>> {
+    pub(crate) fn pop_retry_batch(&mut self) -> Option<Vec<(K, R)>> {
         self.halves.pop_front()
     }
 
@@ -361,7 +361,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         }
 
         let mut rejected = RejectedRows {
-            at_fault: Vec::new(),
+            offending: Vec::new(),
             others: Vec::new(),
         };
         let BatchId(jitter_salt) = id;
@@ -369,7 +369,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             // No row is to blame, so pause all writes.
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.server_failures = self.server_failures.saturating_add(1);
-                let delay_ms = retry.pause(self.server_failures, jitter_salt);
+                let delay_ms = retry.delay_ms(self.server_failures, jitter_salt);
                 self.pause_until = now.after(delay_ms.min(MAX_PAUSE_MS));
                 rejected.others = rows;
             }
@@ -392,9 +392,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
                         continue;
                     }
                     errors.rows_at_fault += 1;
-                    let delay_ms = |failures| retry.pause(failures, salt);
+                    let delay_ms = |failures| retry.delay_ms(failures, salt);
                     let until = self.refused.back_off(key, delay_ms, now);
-                    rejected.at_fault.push((key, until));
+                    rejected.offending.push((key, until));
                 }
             }
         }

@@ -15,7 +15,7 @@ mod transaction;
 mod wakes;
 
 pub use backoff::Retry;
-pub(crate) use backoff::{Backoffs, MEMORY_MS};
+pub(crate) use backoff::{Backoffs, HISTORY_RETENTION_MS};
 pub(crate) use in_flight::{Origin, Urgency, Writer};
 pub(crate) use row_index::{HasUuid, Table};
 pub use transaction::{

@@ -32,10 +32,10 @@ impl Gateway {
             Role::Nat
         } else if self.host_addresses.contains(&ip) {
             Role::Host
-        } else if let Some(next_hop) = self.routes.get(ip) {
+        } else if let Some(next_hop) = self.next_hop_kinds.get(ip) {
             match next_hop {
-                // `Lost` means that BFD is down but the route has no alternative.
-                NextHop::Gateway | NextHop::Ecmp | NextHop::Lost => Role::NextHop,
+                // `AllWithdrawn` means that BFD is down but the route has no alternative.
+                NextHop::Gateway | NextHop::Ecmp | NextHop::AllWithdrawn => Role::NextHop,
                 // Another node, or a hop that BFD has failed over from, is not a gateway.
                 NextHop::Node | NextHop::Withdrawn => Role::Neighbor,
             }

@@ -11,6 +11,10 @@ use crate::{
     },
 };
 
+const ETHERTYPE_VLAN: [u8; 2] = [0x81, 0x00];
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+const VLAN_TAG_LEN: usize = 4;
 const ETHERTYPE_OFFSET: usize = 12;
 /// Offset from the EtherType to the target address in an NS (EtherType + IPv6 header + ICMPv6
 /// header).
@@ -41,14 +45,14 @@ impl Announcement {
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let received = ReceivedFrame::parse(frame)?;
         // Skip the MACs, and an 802.1Q tag if there is one.
-        let packet = match frame.get(ETHERTYPE_OFFSET..)? {
-            [0x81, 0, _, _, after_tag @ ..] => after_tag,
-            untagged => untagged,
-        };
-        // The EtherType must be ARP or IPv6.
-        let is_well_formed = match packet {
-            [0x08, 0x06, ..] => true,
-            [0x86, 0xdd, packet @ ..] => is_well_formed_ndp(packet),
+        let mut packet = frame.get(ETHERTYPE_OFFSET..)?;
+        if packet.starts_with(&ETHERTYPE_VLAN) {
+            packet = packet.get(VLAN_TAG_LEN..)?;
+        }
+        let (ethertype, payload) = packet.split_first_chunk::<2>()?;
+        let is_well_formed = match *ethertype {
+            ETHERTYPE_ARP => true,
+            ETHERTYPE_IPV6 => is_well_formed_ndp(payload),
             _ => false,
         };
         let target = match received.form {

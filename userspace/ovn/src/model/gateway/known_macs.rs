@@ -20,7 +20,7 @@ pub struct Bindings {
 const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
 /// Returns `true` if both MACs are virtual forwarders in the same load-balancing group.
-pub(crate) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
+pub(crate) fn share_load_balancing_group(Mac(one): Mac, Mac(other): Mac) -> bool {
     let is_virtual = FORWARDER_PREFIXES
         .iter()
         .any(|prefix| one.starts_with(prefix));

@@ -45,13 +45,13 @@ pub struct Gateway {
     vlan: u16,
     on_link: Arc<OnLink>,
     /// Next hop classifications. Hops that only appear in `on_link` are treated as gateways.
-    pub(crate) routes: NextHops,
+    pub(crate) next_hop_kinds: NextHops,
     node_addresses: Vec<IpAddr>,
     nat_addresses: BTreeSet<IpAddr>,
     host_addresses: BTreeSet<IpAddr>,
     service_addresses: Arc<BTreeSet<IpAddr>>,
     /// Whether the node is in local gateway mode, where pod traffic is routed through the host.
-    pub(crate) is_local: bool,
+    pub(crate) is_local_gateway_mode: bool,
 }
 
 impl Gateway {
@@ -61,15 +61,15 @@ impl Gateway {
     pub fn for_group(group: &BridgeGroup) -> Self {
         Self {
             mac: group.bridge_mac,
-            host_mac: group.other_mac,
+            host_mac: group.mismatched_host_mac(),
             vlan: group.gateway_vlan.unwrap_or_default(),
             on_link: Arc::clone(&group.on_link),
-            routes: NextHops::default(),
+            next_hop_kinds: NextHops::default(),
             node_addresses: group.node_addresses.clone(),
             nat_addresses: BTreeSet::new(),
             host_addresses: BTreeSet::new(),
             service_addresses: Arc::default(),
-            is_local: false,
+            is_local_gateway_mode: false,
         }
     }
 
@@ -104,8 +104,8 @@ impl Gateway {
     /// Sets whether the node is in local gateway mode.
     #[doc(hidden)]
     #[must_use]
-    pub const fn with_local_mode(mut self, is_local: bool) -> Self {
-        self.is_local = is_local;
+    pub const fn with_local_mode(mut self, is_local_gateway_mode: bool) -> Self {
+        self.is_local_gateway_mode = is_local_gateway_mode;
         self
     }
 
@@ -113,7 +113,7 @@ impl Gateway {
     /// MAC bindings irrelevant.
     pub(crate) fn is_bypassed(&self, port: &str) -> bool {
         // In local gateway mode, only EgressIP traffic leaves through the router.
-        self.is_local && self.routes.without_egress_ip.contains(port)
+        self.is_local_gateway_mode && self.next_hop_kinds.ports_without_egress_ip.contains(port)
     }
 
     /// Returns `true` if `ip` is a Service's external or load-balancer address and isn't also a
@@ -127,7 +127,7 @@ impl Gateway {
     #[doc(hidden)]
     #[must_use]
     pub fn with_routes(mut self, next_hops: &NextHops) -> Self {
-        self.routes.clone_from(next_hops);
+        self.next_hop_kinds.clone_from(next_hops);
         self
     }
 
@@ -149,7 +149,7 @@ impl Gateway {
         let hops: BTreeSet<_> = self
             .on_link
             .next_hops()
-            .chain(self.routes.addresses())
+            .chain(self.next_hop_kinds.addresses())
             .collect();
         hops.into_iter()
             .filter(|hop| self.role(*hop) == Role::NextHop)

@@ -91,7 +91,7 @@ impl Representors {
         self.lookups.contains_key(interface)
     }
 
-    /// Iterates over the cached lookup results, including failures.
+    /// Iterates over what was read for each interface: its eswitch port, or the lookup's error.
     pub fn readings(&self) -> impl Iterator<Item = (&Arc<str>, &PortLookup)> {
         self.lookups.iter()
     }

@@ -21,7 +21,7 @@ pub(crate) enum NextHop {
     /// Another cluster node that only routes to its own pods, as in a BGP setup without an overlay.
     Node,
     /// BFD is down for every next hop on the route, including this one.
-    Lost,
+    AllWithdrawn,
     /// One of several next hops that share a route's traffic.
     Ecmp,
     /// The only next hop that OVN uses for some route.
@@ -32,7 +32,7 @@ pub(crate) enum NextHop {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
     /// A human-readable description of the first affected route or policy.
-    pub(crate) example: String,
+    pub(crate) first_rule: String,
     /// The number of affected routes and policies.
     pub(crate) count: usize,
     /// External ports on the affected routers.
@@ -47,8 +47,8 @@ pub struct NextHops {
     /// Outages, keyed by the set of failed next hops.
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
     /// External ports on UDN routers that don't have any policies. Every pod with an EgressIP adds
-    /// a policy, so these routers don't serve one.
-    pub(crate) without_egress_ip: BTreeSet<Arc<str>>,
+    /// a policy, so these routers serve no EgressIP.
+    pub(crate) ports_without_egress_ip: BTreeSet<Arc<str>>,
 }
 
 /// The next hops for a policy or a set of equivalent routes. A group may have just one member.
@@ -94,7 +94,7 @@ impl NextHops {
             let is_follower_without_egress_ip =
                 is_udn && router.policies.is_empty() && *port != group.source.external_port;
             if is_follower_without_egress_ip {
-                self.without_egress_ip.insert(Arc::clone(port));
+                self.ports_without_egress_ip.insert(Arc::clone(port));
             }
             for ecmp in routes.ecmp_groups(router) {
                 self.classify_group(&ecmp, port, &nodes, now);
@@ -135,7 +135,7 @@ impl NextHops {
                 Exit::BfdDown(_) if !active_hops.is_empty() => NextHop::Withdrawn,
                 Exit::BfdDown(_) => {
                     lost_hops.insert(hop);
-                    NextHop::Lost
+                    NextHop::AllWithdrawn
                 }
                 Exit::Used(_) if active_hops.len() > 1 => NextHop::Ecmp,
                 Exit::Used(_) => NextHop::Gateway,
@@ -146,7 +146,7 @@ impl NextHops {
 
         if !lost_hops.is_empty() {
             let outage = self.outages.entry(lost_hops).or_insert_with(|| Outage {
-                example: ecmp.rule.to_string(),
+                first_rule: ecmp.rule.to_string(),
                 count: 0,
                 ports: BTreeSet::new(),
                 since: now,
@@ -205,7 +205,7 @@ impl Routes {
                 .map(|rule| rule.logical_prefix)
                 .any(|subnet| {
                     // A /0 does not count as a pod network.
-                    let is_wider = (1..prefix.length).contains(&subnet.length);
+                    let is_wider = subnet.length > 0 && subnet.length < prefix.length;
                     is_wider && subnet.contains(prefix.address)
                 })
         };

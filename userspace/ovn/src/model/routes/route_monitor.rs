@@ -26,8 +26,8 @@ use crate::{
     },
 };
 
-/// A next hop, paired with whether it carries IPv4 traffic. The address doesn't imply this, because
-/// OVN can route through a next hop in the other family.
+/// A next hop as `(address, carries_ipv4)`. The address doesn't imply the family of the traffic,
+/// because OVN can route through a next hop in the other family.
 pub(crate) type NextHop = (IpAddr, bool);
 
 /// The values of `is_ipv4` for IPv4 and IPv6.
@@ -43,13 +43,13 @@ pub struct Routing {
     /// All next hops. Hops that BFD reports as down are included because they may recover at any
     /// time.
     next_hops: BTreeSet<NextHop>,
-    untraceable: BTreeSet<UntraceableRoute>,
+    untracked: BTreeSet<UntrackedRoute>,
 }
 
 /// A rule that may send packets to a MAC the agent does not track: a route without a next hop, or a
 /// reroute policy that sets `output_port`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct UntraceableRoute {
+struct UntrackedRoute {
     is_ipv4: bool,
     /// `None` matches any port, and is used for all policies.
     output_port: Option<Arc<str>>,
@@ -132,15 +132,15 @@ impl Routing {
         self.update_conditions()
     }
 
-    /// Rebuilds `next_hops` and `untraceable` from the stored routes and policies.
+    /// Rebuilds `next_hops` and `untracked` from the stored routes and policies.
     fn recompute_next_hops(&mut self) {
         self.next_hops.clear();
-        self.untraceable.clear();
+        self.untracked.clear();
         for route in self.routes.routes.values().filter(|route| !route.discards) {
             match route.next_hop {
                 Some(next_hop) => self.next_hops.insert((next_hop, route.is_ipv4)),
                 // Without a next hop, the router resolves each destination directly.
-                None => self.untraceable.insert(UntraceableRoute {
+                None => self.untracked.insert(UntrackedRoute {
                     is_ipv4: route.is_ipv4,
                     output_port: route.output_port.clone(),
                 }),
@@ -157,7 +157,7 @@ impl Routing {
                 // An explicit port allows an arbitrary next hop, whose rows the mirror doesn't
                 // track.
                 if policy.output_port.is_some() {
-                    self.untraceable.insert(UntraceableRoute {
+                    self.untracked.insert(UntrackedRoute {
                         is_ipv4,
                         output_port: None,
                     });
@@ -258,10 +258,10 @@ impl Routing {
 
     /// Returns `true` if a router in `group` might send off-link traffic in this family to a MAC
     /// other than a known next hop.
-    pub(crate) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
+    pub(crate) fn has_untracked_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
         let is_external =
             |port: &Arc<str>| group.routers().any(|router| router.external_port == *port);
-        self.untraceable.iter().any(|route| {
+        self.untracked.iter().any(|route| {
             route.is_ipv4 == is_ipv4 && route.output_port.as_ref().is_none_or(is_external)
         })
     }

@@ -199,14 +199,14 @@ fn recorded_node_has_only_default_gateways() {
 
 #[test]
 fn bfd_state_determines_next_hop_kind() {
-    use NextHop::{Ecmp, Gateway, Lost, Withdrawn};
+    use NextHop::{AllWithdrawn, Ecmp, Gateway, Withdrawn};
     for family in FAMILIES {
         for (states, expected, outage_count) in [
             ([NO_BFD, NO_BFD], [Ecmp, Ecmp], 0),
             (["up", "init"], [Ecmp, Ecmp], 0),
             (["up", "down"], [Gateway, Withdrawn], 0),
             (["admin_down", "up"], [Withdrawn, Gateway], 0),
-            (["down", "down"], [Lost, Lost], 1),
+            (["down", "down"], [AllWithdrawn, AllWithdrawn], 1),
         ] {
             let mut by_policy = Zone::new();
             let session_states: &[&str] = if states[0] == NO_BFD { &[] } else { &states };

@@ -65,6 +65,18 @@ pub struct BridgeGroup {
 }
 
 impl BridgeGroup {
+    /// Returns the MAC of the bridge's local port, if it differs from the routers'.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn mismatched_host_mac(&self) -> Option<Mac> {
+        self.other_mac
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn set_mismatched_host_mac(&mut self, mac: Option<Mac>) {
+        self.other_mac = mac;
+    }
+
     /// Returns the policy used to validate ARP and NDP frames on this bridge.
     #[must_use]
     pub fn policy(&self) -> Policy {

@@ -117,6 +117,7 @@ impl Builder<'_> {
             let (host, uplink) = dpu.ports(view, is_default)?;
             (host, uplink, None)
         } else {
+            // Only a DPU has host-facing ports, which the search for the uplink must skip.
             let no_port_faces_host = |_: &str| false;
             let local_mac = view
                 .mac()

@@ -34,6 +34,13 @@ pub struct LocalRouter {
     pub has_uplink: bool,
 }
 
+impl LocalRouter {
+    /// Whether the southbound port still belongs to a deleted router with the same name.
+    pub(crate) const fn has_stale_datapath(&self) -> bool {
+        self.is_former_in_southbound
+    }
+}
+
 /// Returns the local gateway routers that have an external port, sorted by name.
 #[must_use]
 pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {

@@ -48,20 +48,21 @@ struct Correction {
 pub struct SourceCorrections(BTreeMap<(Arc<str>, IpAddr), Correction>);
 
 impl SourceCorrections {
-    /// Returns the replies needed to correct the source's rows. `announcements` holds external
-    /// frames in arrival order. Requests for the addresses in `bypassed` never reach the source.
+    /// Returns an `Offer::Forward` for each reply that must be sent to the source to correct its
+    /// rows. `frames` holds the ARP and NDP frames from other hosts, in arrival order. Requests for
+    /// the addresses in `bypassed` never reach the source.
     pub fn offers(
         &mut self,
         (group, mirror): (&BridgeGroup, &Mirror),
         bypassed: &BTreeSet<IpAddr>,
-        announcements: &[Announcement],
+        frames: &[Announcement],
         now: Millis,
     ) -> Vec<Offer> {
         if bypassed.is_empty() {
             return Vec::new();
         }
         let gateway = Gateway::for_group(group);
-        let latest_frames: BTreeMap<_, _> = announcements
+        let latest_frames: BTreeMap<_, _> = frames
             .iter()
             .filter(|frame| frame.is_accepted(group, &gateway))
             .map(|frame| {
@@ -77,7 +78,7 @@ impl SourceCorrections {
         };
 
         let Self(in_flight) = self;
-        let mut offers = Vec::new();
+        let mut replies = Vec::new();
         for frame in latest_frames.into_values() {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
@@ -103,10 +104,10 @@ impl SourceCorrections {
                 },
             );
             if let Some(reply) = reply_to_source(group, ip, mac) {
-                offers.push(reply);
+                replies.push(reply);
             }
         }
-        offers
+        replies
     }
 
     /// Expires corrections that are at least `IN_FLIGHT_MS` old. If a contested correction left the

@@ -71,15 +71,15 @@ pub struct Inbox {
 impl Inbox {
     /// Records a follower's ARP request or NS. If the packet-ins were reordered and the reply has
     /// already arrived, returns it.
-    pub fn request(&mut self, copy: &FrameCopy, now: Millis) -> Option<PacketOut> {
-        let Port::Number(port) = copy.in_port else {
+    pub fn request(&mut self, packet_in: &FrameCopy, now: Millis) -> Option<PacketOut> {
+        let Port::Number(port) = packet_in.in_port else {
             return None;
         };
-        let bytes = Bytes::from(&*copy.bytes);
+        let bytes = Bytes::from(&*packet_in.bytes);
         let ip = ParsedHeaders::parse(&bytes).target(&bytes)?;
         let port_requests = self.requests.entry(port).or_default();
         if port_requests.len() < MAX_REQUESTS_PER_PORT {
-            let is_probe = is_unicast(copy);
+            let is_probe = is_unicast(packet_in);
             port_requests.insert(NeighborRequest { ip, is_probe });
         }
         let early_reply = self.relay.request(port, ip, now)?;
@@ -89,29 +89,29 @@ impl Inbox {
     /// Queues an external frame for `take_announcements` and `take_claims`. Unless the frame is a
     /// request, returns a packet-out for any followers that are resolving its sender. The port list
     /// may be empty.
-    pub fn ingress(&mut self, copy: FrameCopy, now: Millis) -> Option<PacketOut> {
-        if is_unicast(&copy) {
+    pub fn ingress(&mut self, packet_in: FrameCopy, now: Millis) -> Option<PacketOut> {
+        if is_unicast(&packet_in) {
             self.relay.count_unicast(now);
         }
 
-        if let Some(announcement) = Announcement::parse(&copy.bytes) {
+        if let Some(announcement) = Announcement::parse(&packet_in.bytes) {
             self.announcements.push_back(announcement);
         }
         if self.announcements.len() > MAX_CLAIMS {
             self.announcements.pop_front();
         }
-        let bytes = Bytes::from(&*copy.bytes);
+        let bytes = Bytes::from(&*packet_in.bytes);
         let sender = ParsedHeaders::parse(&bytes).sender(&bytes)?;
         let ip = Ipv6Addr::from(sender.address).to_canonical();
-        let frame = Frame::from(copy.bytes);
-        let role = sender.act;
-        let is_reply = role == MessageRole::Answers;
+        let frame = Frame::from(packet_in.bytes);
+        let role = sender.role();
+        let is_reply = role == MessageRole::REPLY;
         if !is_reply && self.claims.len() < MAX_CLAIMS {
             self.claims
                 .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
         }
 
-        let is_request = role == MessageRole::Asks;
+        let is_request = role == MessageRole::REQUEST;
         if is_request {
             return None;
         }
@@ -124,7 +124,8 @@ impl Inbox {
         match offer {
             Offer::Known(..) if !self.relay.is_flooded(now) => None,
             Offer::Known(ip, frame) | Offer::Resolved(ip, frame) => {
-                Some((self.relay.substitute(ip, &frame, now), frame))
+                let waiting_ports = self.relay.substitute(ip, &frame, now);
+                Some((waiting_ports, frame))
             }
             Offer::Forward(mut ports, frame) => {
                 // Each port counts once against the rate limit.
@@ -165,10 +166,11 @@ impl Inbox {
     }
 }
 
-fn is_unicast(copy: &FrameCopy) -> bool {
+fn is_unicast(packet_in: &FrameCopy) -> bool {
     // The lowest bit of the destination MAC's first byte marks multicast.
     const MULTICAST_BIT: u8 = 0x01;
-    copy.bytes
+    packet_in
+        .bytes
         .first()
         .is_some_and(|first| first & MULTICAST_BIT == 0)
 }

@@ -38,6 +38,9 @@ const UNKNOWN_HOST: u16 = 10;
 const FLOODING_HOST: u16 = 77;
 const UPLINK_PORT: i64 = 1;
 const FOLLOWER_PORT: i64 = 5;
+// Values for `NeighborRequest::is_probe`.
+const PROBE: bool = true;
+const BROADCAST: bool = false;
 
 fn ip(host: u16) -> IpAddr {
     let [high, low] = host.to_be_bytes();
@@ -197,19 +200,18 @@ fn known_neighbour_is_offered_only_on_first_request() {
             is_probe,
         };
         let requests = [(router.ofport, [request].into())].into();
-        serve_requests(&group, &requests, Some(&mut mirror), None, NOW)
+        let scanners = None;
+        serve_requests(&group, &requests, Some(&mut mirror), scanners, NOW)
     };
-    let probe = true;
-    let broadcast = false;
     let follower = &group.followers[0];
-    assert_eq!(serve(follower, NEIGHBOUR, probe), []);
-    assert_eq!(serve(follower, UNKNOWN_HOST, broadcast), []);
-    assert_eq!(serve(&group.source, NEIGHBOUR, broadcast), []);
+    assert_eq!(serve(follower, NEIGHBOUR, PROBE), []);
+    assert_eq!(serve(follower, UNKNOWN_HOST, BROADCAST), []);
+    assert_eq!(serve(&group.source, NEIGHBOUR, BROADCAST), []);
     assert_eq!(
-        serve(follower, NEIGHBOUR, broadcast),
+        serve(follower, NEIGHBOUR, BROADCAST),
         [Offer::Known(ip(NEIGHBOUR), reply_frame(&group, OLD_MAC))]
     );
-    assert_eq!(serve(follower, NEIGHBOUR, broadcast), []);
+    assert_eq!(serve(follower, NEIGHBOUR, BROADCAST), []);
 }
 
 #[test]
@@ -273,7 +275,7 @@ fn observed_mac_is_claimed_only_if_newer_than_rows() {
 }
 
 #[test]
-fn bypassed_request_corrects_source_unless_superseded() {
+fn request_for_service_corrects_source_unless_superseded() {
     let group = group();
     let service = ip(50);
     let other = ip(51);
@@ -338,12 +340,13 @@ fn bypassed_request_corrects_source_unless_superseded() {
         }
     }
 
-    // The row ended up with the superseded MAC, so the reversal is resent once, after it expires.
-    let mut settle = |ms| corrections.settle(|_| Some((&group, &updated_mirror)), Millis(ms));
-    assert_eq!(settle(100), []);
+    // The source's row ended up with `NEW_MAC`, although the neighbour is back at `OLD_MAC`. When
+    // the last correction times out, it is sent one more time.
+    let mut resent_at_ms = |ms| corrections.settle(|_| Some((&group, &updated_mirror)), Millis(ms));
+    assert_eq!(resent_at_ms(100), []);
     assert_eq!(
-        settle(1_000),
+        resent_at_ms(1_000),
         [(Arc::clone(&group.bridge), correction_to(OLD_MAC))]
     );
-    assert_eq!(settle(2_000), []);
+    assert_eq!(resent_at_ms(2_000), []);
 }

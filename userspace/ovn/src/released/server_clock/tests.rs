@@ -1,4 +1,6 @@
 //! Tests for the server clock estimate under clock skew, stale snapshots and bad timestamps.
+//!
+//! The estimate is a range from `earliest` to `latest`. It determines the timestamp of a copied row.
 
 use super::*;
 
@@ -24,7 +26,9 @@ fn local_wall_ms(monotonic_ms: u64) -> i64 {
 #[test]
 fn falls_back_to_local_clock_without_rows() {
     let clock = ServerClock::default();
-    assert_eq!(clock.stamp(0, now(5, 70_000)), 70_000);
+    let source_timestamp = 0;
+    let copy_timestamp = clock.stamp(source_timestamp, now(5, 70_000));
+    assert_eq!(copy_timestamp, 70_000);
     assert_eq!(clock.state(now(5, 70_000)), ClockState::Unknown);
 }
 

@@ -38,9 +38,9 @@ pub(super) enum Origin {
 impl From<MessageRole> for Origin {
     fn from(role: MessageRole) -> Self {
         match role {
-            MessageRole::Asks => Self::Request,
-            MessageRole::Answers => Self::Reply,
-            MessageRole::Announces => Self::Announcement,
+            MessageRole::REQUEST => Self::Request,
+            MessageRole::REPLY => Self::Reply,
+            MessageRole::ANNOUNCEMENT => Self::Announcement,
         }
     }
 }

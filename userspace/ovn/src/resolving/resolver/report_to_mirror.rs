@@ -2,7 +2,7 @@
 //! the scan detector in batches.
 //!
 //! A claim is a frame whose sender IP and MAC every router would have learnt without steering. A
-//! stray is a request that would not have reached the followers anyway.
+//! stray is a request that would not reach the followers even without steering.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -14,12 +14,13 @@ use crate::{
     resolving::scans::Scanners,
 };
 
-/// The maximum number of requested addresses per port. Reports are drained within milliseconds.
+/// The maximum number of requested addresses per port. It can be small, because a report only
+/// covers a few milliseconds.
 const MAX_REQUESTS_PER_PORT: usize = 64;
 /// The maximum number of senders per report.
 pub(super) const MAX_CLAIMS: usize = 16_384;
 
-/// Whether every request for an address was a unicast probe.
+/// Whether every request for an address was unicast.
 type OnlyUnicast = bool;
 
 /// Follower requests and sender MACs seen by the resolver since its last report.
@@ -132,8 +133,8 @@ impl Report {
         // Register the requests first, because their replies may be in this same report.
         let mut requests = Vec::new();
         for router in &group.followers {
-            for (ip, is_probe) in self.requests.get(&router.ofport).into_iter().flatten() {
-                requests.push((router, *ip, *is_probe));
+            for (ip, only_unicast) in self.requests.get(&router.ofport).into_iter().flatten() {
+                requests.push((router, *ip, *only_unicast));
             }
         }
         for (router, ip, _) in &requests {
@@ -157,15 +158,15 @@ impl Report {
 
         // Now that the mirror has the new MACs, look up each requested address.
         let mut source_bindings = Vec::new();
-        for (router, ip, is_probe) in requests {
+        for (router, ip, only_unicast) in requests {
             // Don't penalise a tenant for an unreachable next hop.
             if let Some(scanners) = &mut scanners
-                && !is_probe
+                && !only_unicast
                 && !group.on_link.is_next_hop(ip)
             {
                 scanners.request(&router.name, ip);
             }
-            if let Some(mac) = mirror.request(&router.external_port, ip, is_probe, now) {
+            if let Some(mac) = mirror.request(&router.external_port, ip, only_unicast, now) {
                 source_bindings.push((ip, mac));
             }
         }

@@ -73,28 +73,28 @@ fn scan_target(number: u32) -> IpAddr {
 }
 
 impl Rig {
-    /// Builds a request for `to` from the host at `ip` and `mac`.
-    fn request_frame(&self, ip: IpAddr, mac: Mac, to: IpAddr) -> Frame {
-        let message = match to {
+    /// Builds a request for `target` from the host at `ip` and `mac`.
+    fn request_frame(&self, ip: IpAddr, mac: Mac, target: IpAddr) -> Frame {
+        let message = match target {
             IpAddr::V4(_) => Message::ArpRequest,
             IpAddr::V6(_) => Message::NeighborSolicitation,
         };
         let request = NeighbourMessage {
             message,
-            to,
+            to: target,
             ..NeighbourMessage::answer(&self.group, ip, mac)
         };
         request.to_frame().unwrap().into()
     }
 
     fn router_request(&self, ip: IpAddr) -> Frame {
-        let own = self
+        let own_ip = self
             .group
             .node_addresses
             .iter()
             .copied()
-            .find(|own| own.is_ipv4() == ip.is_ipv4());
-        self.request_frame(own.unwrap(), self.group.bridge_mac, ip)
+            .find(|address| address.is_ipv4() == ip.is_ipv4());
+        self.request_frame(own_ip.unwrap(), self.group.bridge_mac, ip)
     }
 
     fn reply_frame(&self, ip: IpAddr, mac: Mac) -> Frame {
@@ -102,15 +102,16 @@ impl Rig {
         reply.to_frame().unwrap().into()
     }
 
-    /// Injects a request for `ip` from the router on port `number`.
-    fn request(&mut self, number: u16, ip: IpAddr, now: Millis) -> Option<PacketOut> {
+    /// Injects a request for `ip` from the router on `router_port`.
+    fn request(&mut self, router_port: u16, ip: IpAddr, now: Millis) -> Option<PacketOut> {
         let frame = self.router_request(ip);
-        self.resolver.on_request(port(number), frame, now)
+        self.resolver.on_request(port(router_port), frame, now)
     }
 
     /// Injects a request and returns whether the resolver sends it on to the wire.
-    fn forwards_request(&mut self, number: u16, ip: IpAddr, now: Millis) -> bool {
-        self.request(number, ip, now) == Some(Request(port(number), self.router_request(ip)))
+    fn forwards_request(&mut self, router_port: u16, ip: IpAddr, now: Millis) -> bool {
+        self.request(router_port, ip, now)
+            == Some(Request(port(router_port), self.router_request(ip)))
     }
 
     /// Injects a reply on the uplink and returns the ports it is relayed to.
@@ -145,8 +146,8 @@ fn requests_are_merged_and_reply_is_relayed_once_per_router() {
     for ip in [IPV4, "fd00::9".parse().unwrap()] {
         let mut rig = rig();
         assert!(rig.forwards_request(ROUTER_1, ip, START));
-        for number in [ROUTER_1, ROUTER_2, ROUTER_2, ROUTER_3] {
-            assert_eq!(rig.request(number, ip, at_ms(1)), None);
+        for router_port in [ROUTER_1, ROUTER_2, ROUTER_2, ROUTER_3] {
+            assert_eq!(rig.request(router_port, ip, at_ms(1)), None);
         }
         assert_eq!(
             rig.reply(ip, MAC_A, at_ms(2)),
@@ -185,7 +186,7 @@ fn merged_request_is_resent_if_unanswered() {
 }
 
 #[test]
-fn cached_reply_refreshes_row_once_and_expires() {
+fn cached_reply_is_not_used_for_late_repeat_or_after_expiry() {
     let mut rig = rig();
     rig.request(ROUTER_1, IPV4, START);
     rig.reply(IPV4, MAC_A, START);
@@ -225,8 +226,8 @@ fn mac_change_or_row_deletion_invalidates_cached_reply() {
 fn announcements_and_malformed_frames_are_forwarded_unchanged() {
     let mut rig = rig();
     // A request for the router's own address is an announcement.
-    let own = rig.group.own_address(IPV4).unwrap();
-    for frame in [rig.router_request(own), Frame::from([0xff; 20])] {
+    let own_ip = rig.group.own_address(IPV4).unwrap();
+    for frame in [rig.router_request(own_ip), Frame::from([0xff; 20])] {
         for _ in 0..2 {
             let sent = rig
                 .resolver
@@ -237,12 +238,13 @@ fn announcements_and_malformed_frames_are_forwarded_unchanged() {
 }
 
 #[test]
-fn resolver_only_relays_replies_without_lease() {
+fn without_lease_resolver_relays_replies_but_sends_no_requests() {
     let mut rig = rig();
     let request = rig.router_request(IPV4);
-    for number in [ROUTER_1, ROUTER_2] {
+    for router_port in [ROUTER_1, ROUTER_2] {
         assert_eq!(
-            rig.resolver.on_request_copy(port(number), &request, START),
+            rig.resolver
+                .on_request_copy(port(router_port), &request, START),
             None
         );
     }
@@ -263,7 +265,8 @@ fn doubtful_replies_are_capped_and_do_not_block_valid_reply() {
         rig.resolver
             .on_ingress(port(UPLINK).into(), other_vlan.clone(), START)
     });
-    assert_eq!(relayed.count(), 3);
+    let max_doubtful_replies = 3;
+    assert_eq!(relayed.count(), max_doubtful_replies);
     assert_eq!(rig.take_claimed_macs(), []);
     assert_eq!(rig.reply(IPV4, MAC_A, at_ms(1)), [ROUTER_1]);
 }

@@ -110,14 +110,23 @@ enum CacheLookup {
     Miss,
 }
 
+/// What became of a sender's claim to an address.
+#[derive(PartialEq, Eq)]
+enum ClaimOutcome {
+    Accepted,
+    IgnoredByOvn,
+    /// A newer frame carried a different MAC.
+    Superseded,
+}
+
 /// The neighbour resolver for one bridge. Its methods take the current time and return the frames
 /// to send.
 #[derive(Debug)]
 pub struct Resolver {
     group: Arc<BridgeGroup>,
     gateway: Gateway,
-    /// Whether ovnkube-node stops floods and requests for node addresses from reaching the
-    /// followers, as releases after v1.3 do.
+    /// Whether followers miss flooded frames and requests for node addresses even without steering.
+    /// This is the case with ovnkube-node releases after v1.3.
     filters_requests: bool,
     pending: PendingRequests,
     reply_cache: BTreeMap<IpAddr, CachedReply>,
@@ -125,9 +134,9 @@ pub struct Resolver {
     floods: FloodDetector,
     report: Report,
     /// Unicast packet-ins in the previous one-second window.
-    previous_unicasts: u32,
+    previous_unicast_packet_ins: u32,
     /// Unicast packet-ins since `window_start`.
-    unicasts: u32,
+    unicast_packet_ins: u32,
     window_start: Millis,
     counters: Counters,
 }
@@ -145,8 +154,8 @@ impl Resolver {
             frame_order: FrameOrder::default(),
             floods: FloodDetector::default(),
             report: Report::default(),
-            previous_unicasts: 0,
-            unicasts: 0,
+            previous_unicast_packet_ins: 0,
+            unicast_packet_ins: 0,
             window_start: Millis::default(),
             counters: Counters::default(),
         }
@@ -175,7 +184,7 @@ impl Resolver {
     /// merged with an identical one, or if `port` has just been sent the reply.
     pub fn on_request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
         // Announcements and malformed frames are forwarded unchanged.
-        if let Some(ip) = self.report_request(port, &frame) {
+        if let Some(ip) = self.parse_and_report_request(port, &frame) {
             match self.answer_or_enqueue(port, ip, &frame, now) {
                 CacheLookup::Hit(reply) => {
                     self.counters.answered += 1;
@@ -205,7 +214,7 @@ impl Resolver {
         now: Millis,
     ) -> Option<PacketOut> {
         self.counters.bypassed += 1;
-        let ip = self.report_request(port, frame)?;
+        let ip = self.parse_and_report_request(port, frame)?;
         match self.answer_or_enqueue(port, ip, frame, now) {
             CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
             CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
@@ -213,7 +222,7 @@ impl Resolver {
     }
 
     /// Returns a request's target address, and adds the request to the report.
-    fn report_request(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
+    fn parse_and_report_request(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
         let bytes = Bytes::from(frame);
         let ip = ParsedHeaders::parse(&bytes).target(&bytes)?;
         let is_unicast = unicast_destination(frame).is_some();
@@ -266,7 +275,7 @@ impl Resolver {
         self.advance_window(now);
 
         if unicast_destination(&frame).is_some() {
-            self.unicasts = self.unicasts.saturating_add(1);
+            self.unicast_packet_ins = self.unicast_packet_ins.saturating_add(1);
         }
 
         let bytes = Bytes::from(&*frame);
@@ -275,8 +284,7 @@ impl Resolver {
         };
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let mac = Mac(sender.mac);
-        let role = sender.act;
-        let is_request = role == MessageRole::Asks;
+        let is_request = sender.role() == MessageRole::REQUEST;
         let is_secondary_port = self
             .group
             .secondary
@@ -285,11 +293,14 @@ impl Resolver {
         let origin = if is_secondary_port {
             Origin::OtherPort
         } else {
-            Origin::from(role)
+            Origin::from(sender.role())
         };
 
         let claim = Announcement::parse(&frame);
-        let is_latest = claim.is_some_and(|claim| self.report_claim(claim, origin, now));
+        let is_latest = match claim {
+            Some(claim) => self.report_claim(claim, origin, now) != ClaimOutcome::Superseded,
+            None => false,
+        };
         let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
             let ports = self.pending.take_waiters(ip, now);
             if is_latest {
@@ -318,22 +329,21 @@ impl Resolver {
         }
     }
 
-    /// Reports the sender's MAC to the mirror if OVN would learn from the frame. Returns `false`
-    /// only if a newer frame carried a different MAC, so frames that OVN ignores return `true`.
-    fn report_claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
+    /// Reports the sender's MAC to the mirror if OVN would learn from the frame.
+    fn report_claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> ClaimOutcome {
         if !claim.is_accepted(&self.group, &self.gateway) {
-            return true;
+            return ClaimOutcome::IgnoredByOvn;
         }
         let (ip, mac) = claim.sender();
         if !self.frame_order.admit(ip, mac, origin, now) {
-            return false;
+            return ClaimOutcome::Superseded;
         }
 
         let is_for_node = claim
             .target()
             .is_some_and(|target| self.group.node_addresses.contains(&target));
-        // The origin check excludes multicast NS for services, which arrive as packet-ins and would
-        // reach every router without steering.
+        // Checking the origin excludes a multicast NS for a service, which arrives as a packet-in.
+        // Such an NS would reach every router without steering.
         let is_for_other_host =
             origin == Origin::Ebpf && claim.is_multicast_solicitation() && !is_for_node;
         if is_for_other_host && !self.filters_requests {
@@ -341,7 +351,7 @@ impl Resolver {
             if !has_room {
                 self.counters.unreported_claims += 1;
             }
-            return true;
+            return ClaimOutcome::Accepted;
         }
 
         if self
@@ -355,7 +365,7 @@ impl Resolver {
         let has_room = if claim.is_unicast_solicitation() {
             self.report.add_stray(ip, mac, Stray::UnicastNs)
         } else if self.filters_requests && is_for_node {
-            self.report.add_stray(ip, mac, Stray::ForSource)
+            self.report.add_stray(ip, mac, Stray::LearntBySource)
         } else if is_for_other_host {
             self.report.add_stray(ip, mac, Stray::NsForOtherHost)
         } else {
@@ -364,7 +374,7 @@ impl Resolver {
         if !has_room {
             self.counters.unreported_claims += 1;
         }
-        true
+        ClaimOutcome::Accepted
     }
 
     /// Caches a reply and marks `ports` as having just received it.
@@ -396,13 +406,16 @@ impl Resolver {
     /// more. `Deleted` just evicts the cached reply.
     pub fn on_row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.advance_window(now);
-        let is_flooded = self.unicasts.max(self.previous_unicasts) >= PACKET_IN_RATE / 2;
+        let is_meter_busy = self
+            .unicast_packet_ins
+            .max(self.previous_unicast_packet_ins)
+            >= PACKET_IN_RATE / 2;
         match event {
             RowEvent::Deleted(ip) => {
                 self.reply_cache.remove(&ip);
                 Vec::new()
             }
-            RowEvent::Known(..) if !is_flooded => Vec::new(),
+            RowEvent::Known(..) if !is_meter_busy => Vec::new(),
             RowEvent::Known(ip, mac) | RowEvent::Learnt(ip, mac) => {
                 let Ok(frame) = NeighbourMessage::answer(&self.group, ip, mac).to_frame() else {
                     return Vec::new();
@@ -463,16 +476,16 @@ impl Resolver {
         self.counters
     }
 
-    /// Removes expired state and rotates the `unicasts` window. Runs at most once per second.
+    /// Removes expired state and rotates the packet-in counters. Runs at most once per second.
     fn advance_window(&mut self, now: Millis) {
         let elapsed = now.since(self.window_start);
         if elapsed >= SECOND_MS {
-            self.previous_unicasts = if elapsed < 2 * SECOND_MS {
-                self.unicasts
+            self.previous_unicast_packet_ins = if elapsed < 2 * SECOND_MS {
+                self.unicast_packet_ins
             } else {
                 0
             };
-            self.unicasts = 0;
+            self.unicast_packet_ins = 0;
             self.window_start = now;
             self.pending.purge(now);
             self.frame_order.purge(now);

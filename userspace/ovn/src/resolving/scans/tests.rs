@@ -5,7 +5,7 @@ use crate::{
     fixtures::{Network, Node},
     model::{
         masquerade::Masquerade,
-        topology::{Incumbents, OnLink, build},
+        topology::{Incumbents as PreviousSources, OnLink, build},
     },
 };
 
@@ -81,7 +81,7 @@ fn routers_are_limited_only_when_combined_rate_overloads_meter() {
 }
 
 #[test]
-fn limit_expires_five_minutes_after_last_saturation() {
+fn limit_expires_five_minutes_after_router_last_reached_it() {
     let scanners = &mut Scanners::default();
     limited_after_secs(scanners, 5, &[unanswered_per_sec("a", 25)]);
     assert_eq!(
@@ -170,7 +170,9 @@ fn next_hop_requests_skip_ipv6_and_masquerade_addresses() {
     node.add_bridge_mapping("physnet", "breth0");
     node.add_bridge("breth0", "eth0", &[]);
     node.add_network(&Network::default_network());
-    let mut group = build(&node.rows(), &Incumbents::new()).groups.remove(0);
+    let mut group = build(&node.rows(), &PreviousSources::new())
+        .groups
+        .remove(0);
     let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|address| address.parse().unwrap());
     group.on_link = Arc::new(OnLink::new([], next_hops));
     group.node_addresses = vec![[10, 0, 0, 3].into()];

@@ -5,8 +5,8 @@
 
 use super::{
     bridge_plan::BridgePlan,
-    manager_signs::{CONNTRACK_PRIORITY, ManagerSigns, Sign},
-    steering_flows::SHADOW_PRIORITY,
+    manager_behaviours::{Behaviour, CONNTRACK_PRIORITY, ManagerBehaviours},
+    steering_flows::FAN_OUT_OVERRIDE_PRIORITY,
 };
 use crate::{
     ids::Mac,
@@ -18,7 +18,7 @@ impl BridgePlan {
     /// number and order of flows are unchanged.
     #[doc(hidden)]
     #[must_use]
-    pub fn adapted_to(&self, manager: &ManagerSigns) -> Self {
+    pub fn adapted_to(&self, manager: &ManagerBehaviours) -> Self {
         let mut plan = self.clone();
         // `services` holds the bridge's VLAN, IP families and source port. It is only set while
         // steering is on.
@@ -27,14 +27,15 @@ impl BridgePlan {
         };
 
         // Old releases strip the VLAN tag before `NORMAL`, so the host's FDB entry is untagged.
-        let pops_tag = manager.has(Sign::FanOutWithoutTag) && scope.vlan.is_some();
+        let pops_tag = manager.has(Behaviour::FanOutStripsVlanTag) && scope.vlan.is_some();
         if pops_tag {
             fdb.vlan = 0;
         }
 
-        let tracks_all_ipv6 = manager.relies_on_floods() && !manager.has(Sign::ConntrackByMac);
+        let all_ipv6_uses_conntrack =
+            manager.relies_on_floods() && !manager.has(Behaviour::TracksOnlySharedMac);
         let is_above_fan_out =
-            |flow: &&mut Flow| flow.table == 0 && flow.priority >= SHADOW_PRIORITY;
+            |flow: &&mut Flow| flow.table == 0 && flow.priority >= FAN_OUT_OVERRIDE_PRIORITY;
         for flow in plan.flows.iter_mut().filter(is_above_fan_out) {
             // Flows for the shared MAC only need their VLAN handling adjusted.
             if flow.matches.dl_dst == Some(fdb.mac) {
@@ -45,16 +46,17 @@ impl BridgePlan {
             }
 
             // Old releases send all IPv6 to conntrack, so our multicast NA flow must outrank that.
-            let is_tracked = tracks_all_ipv6 && flow.matches.dl_dst == Some(Mac::ALL_NODES);
-            if is_tracked {
+            let overrides_conntrack_flow =
+                all_ipv6_uses_conntrack && flow.matches.dl_dst == Some(Mac::ALL_NODES);
+            if overrides_conntrack_flow {
                 flow.priority = CONNTRACK_PRIORITY + 1;
             }
 
             // A localnet network can exhaust the resubmit limit before `NORMAL` reaches the source.
-            // If ovnkube-node's flow visits ports in a different order from `NORMAL`, the source
-            // might have received the frame without our flow. Output to the source first to
-            // preserve that.
-            let port_order_differs = is_tracked || manager.uses_no_flood();
+            // The flow that ours overrides may reach the source earlier, because it visits the
+            // ports in another order. This applies to ovnkube-node's conntrack flow, and to its
+            // fan-out in releases that use no-flood. Output to the source first in those cases.
+            let port_order_differs = overrides_conntrack_flow || manager.uses_no_flood();
             let source = scope.source.into();
             if scope.has_localnet && port_order_differs && flow.matches.in_port != Some(source) {
                 insert_before_normal(flow, Action::Output(source));

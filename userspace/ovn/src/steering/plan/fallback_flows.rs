@@ -10,7 +10,7 @@ use super::{
     bridge_plan::BridgePlan,
     cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE},
     fan_out::UNTRACKED_PRIORITY,
-    manager_signs::{HOST_NDP_PRIORITY, ManagerSigns, Sign},
+    manager_behaviours::{Behaviour, HOST_NDP_PRIORITY, ManagerBehaviours},
     service_scope::ServiceScope,
     static_fdb::StaticFdb,
     steering_flows::{NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, arp, icmpv6},
@@ -52,7 +52,7 @@ impl BridgePlan {
     /// [`Self::fallback_flows`] and the steering lease. Empty if steering is disabled.
     #[doc(hidden)]
     #[must_use]
-    pub fn flows_for_crash(&self, manager: &ManagerSigns) -> Vec<Flow> {
+    pub fn flows_for_crash(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
         let mut flows = self.fallback_flows(manager);
         if !flows.is_empty() {
             flows.extend(lease_and_spacer());
@@ -64,13 +64,13 @@ impl BridgePlan {
     /// overrides if we set no-flood flags that ovnkube-node doesn't expect. Empty if steering is
     /// disabled.
     ///
-    /// Lasting flows are flows that survive ovnkube-node's `replace-flows`.
+    /// Lasting flows are flows that survive ovnkube-node's `replace-flows`. They match one bit of
+    /// the VLAN priority (PCP), and tc can only offload them if another flow matches all its bits.
     #[doc(hidden)]
     #[must_use]
-    pub fn fallback_flows(&self, manager: &ManagerSigns) -> Vec<Flow> {
-        // `services` holds the bridge's VLAN, IP families and source port. It is only set while
-        // steering is on.
-        let (Some(scope), Some(host_entry)) = (self.services, &self.static_fdb) else {
+    pub fn fallback_flows(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
+        let scope_if_steering = self.services;
+        let (Some(scope), Some(host_entry)) = (scope_if_steering, &self.static_fdb) else {
             return Vec::new();
         };
         // No fallback is needed if ovnkube-node expects the flags, or if no port has one.
@@ -78,6 +78,7 @@ impl BridgePlan {
             return vec![pcp_flow(OVERRIDE_COOKIE)];
         }
 
+        // The fallback flows outlive the lease, so the PCP flow takes their cookie to stay too.
         let mut flows = vec![pcp_flow(FALLBACK_COOKIE)];
 
         // Copy flooded ARP, NS and NA to the followers.
@@ -113,7 +114,7 @@ impl BridgePlan {
                 &[ExtraAction::All.into()],
             )
         };
-        if scope.ipv6 && !manager.has(Sign::NaToEachRouter) {
+        if scope.ipv6 && !manager.has(Behaviour::NaToEachRouter) {
             let to_node = Match {
                 dl_vlan: scope.vlan,
                 dl_dst: Some(host_entry.mac),
@@ -126,8 +127,9 @@ impl BridgePlan {
                 NEIGHBOR_ADVERTISEMENT,
             )));
         }
-        if scope.ipv6 && !manager.has(Sign::ConntrackByMac) {
-            // This release sends all IPv6 through conntrack, so multicast reaches table 1 too.
+        if scope.ipv6 && !manager.has(Behaviour::TracksOnlySharedMac) {
+            // Before v1.2, ovnkube-node sends all IPv6 through conntrack, so multicast reaches
+            // table 1 too.
             flows.extend(flood_flows(AFTER_CONNTRACK_TABLE, ns));
             flows.extend(with_override(above_untracked_flow(na), Action::Flood));
         }
@@ -140,14 +142,14 @@ impl BridgePlan {
         &self,
         scope: ServiceScope,
         host_entry: &StaticFdb,
-        manager: &ManagerSigns,
+        manager: &ManagerBehaviours,
     ) -> Vec<Flow> {
-        if manager.has(Sign::FanOutWithoutTag) {
+        if manager.has(Behaviour::FanOutStripsVlanTag) {
             // The host's floods stay untagged, so the routers discard them.
             return Vec::new();
         }
 
-        let host_port = host_entry.leads_to;
+        let host_port = host_entry.openflow_port();
         let from_host = Match {
             in_port: Some(host_port),
             dl_src: Some(host_entry.mac),
@@ -175,7 +177,7 @@ impl BridgePlan {
         if scope.ipv4 && scope.vlan.is_some() {
             flows.extend(flood_flows(ABOVE_CATCH_ALL, arp(&from_host)));
         }
-        if scope.ipv6 && manager.has(Sign::HostNaToNormal) {
+        if scope.ipv6 && manager.has(Behaviour::SendsHostNaToNormal) {
             flows.extend(flood_flows(
                 HOST_NDP_PRIORITY + 1,
                 icmpv6(&from_host, NEIGHBOR_ADVERTISEMENT),

@@ -84,12 +84,13 @@ impl Gates {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Install {
-    /// Steering flows above those of a manager such as ovnkube-node, and flows that shadow its
-    /// fan-out of broadcast ARP and multicast NA. With the gate off: no flows.
+    /// Installs steering flows that take priority over those of a manager such as ovnkube-node, and
+    /// override its fan-out of broadcast ARP and multicast NA. Installs nothing if steering is off.
     #[default]
     Overlay,
-    /// All ARP and NDP flows, for a bridge without a manager. With the gate on: steering, a check
-    /// of the routers' source MAC, and a catch-all. With the gate off: OVN-Kubernetes' fan-out.
+    /// Installs all ARP and NDP flows, for a bridge without a manager. If steering is on, these are
+    /// the steering flows, a check of the routers' source MAC, and a catch-all. Otherwise they
+    /// reproduce OVN-Kubernetes' fan-out.
     Complete,
 }
 

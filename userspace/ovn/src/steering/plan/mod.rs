@@ -12,7 +12,7 @@ mod fallback_flows;
 mod fan_out;
 mod gates;
 mod lease_flows;
-mod manager_signs;
+mod manager_behaviours;
 mod no_flood;
 mod other_programs;
 mod packet_in_meters;
@@ -41,7 +41,7 @@ pub use gates::{GateError, Gates, Install};
 #[doc(hidden)]
 pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 #[doc(hidden)]
-pub use manager_signs::ManagerSigns;
+pub use manager_behaviours::ManagerBehaviours;
 pub use no_flood::{PortChanges, port_changes};
 pub use other_programs::{awaits_manager, conflicting_flows, is_steered_by_others, manager_flows};
 #[doc(hidden)]
@@ -57,7 +57,7 @@ pub use service_scope::ServiceScope;
 pub use service_scope::is_service_priority;
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
-pub(crate) use steering_flows::{REPLIES_TABLE, is_for_followers};
+pub(crate) use steering_flows::{REPLIES_TABLE, is_neighsteer_extension};
 #[doc(hidden)]
 pub use steering_lease::{LEASE_COOKIE, idle_timeout, steering_lease_flow, steering_renewal};
 
@@ -75,6 +75,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let has_default_network = fan_out::has_default_network(group);
     let is_steered = gates.steering();
     let empty = BridgePlan {
+        // On a bridge with the default network, OVN-Kubernetes sets no-flood on the followers too.
         shares_no_flood: has_default_network,
         ..BridgePlan::empty(&group.bridge)
     };
@@ -94,7 +95,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
         flows.extend(steering_flows::host_arp_flow(group));
         flows.extend(request_flows::request_flows(group));
         for port in &ingress {
-            flows.extend(steering_flows::shadow_flows(group, port));
+            flows.extend(steering_flows::fan_out_override_flows(group, port));
         }
     } else {
         flows.extend(fan_out::fan_out(group, &followers));
@@ -148,8 +149,8 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     // Our lasting flows, which survive ovnkube-node's `replace-flows`, can coexist with a foreign
-    // flow that has the same match. `openflow::diff` only considers the later of the two, so sort
-    // ours first to have the foreign one reported.
+    // flow that has the same match. Of two such flows, `openflow::diff` only sees the one that
+    // comes last in the list. Put the foreign flows last, so that they are reported.
     let mut installed: Vec<&Flow> = installed.iter().map(|entry| &entry.flow).collect();
     installed.sort_by_key(|flow| flow.cookie != COOKIE);
     let mut changes = openflow::diff(COOKIE, desired, installed);

@@ -5,7 +5,7 @@
 //! table 0   priority 16  broadcast ARP request from the uplink      tables 56 and 57, NORMAL
 //!           priority 15  request from source, host or ingress       NORMAL
 //!           priority 14  any other request from the shared MAC      tables 54 and 55
-//! table 54  NS from a flooding follower                             packet-in, NORMAL, exit
+//! table 54  NS from a follower that sends too many                  packet-in, NORMAL, exit
 //!           RESOLVER_LEASE, if it is held                           mark the frame
 //! table 55  priority 2   the frame is marked                        packet-in only
 //!           priority 1   otherwise                                  learn a flow for the reply,
@@ -38,7 +38,8 @@ use crate::{
     openflow::{Action, Cookie, ExtraAction, Flow, LearnReply, Lease, Match, Port, Request},
 };
 
-/// The priority for follower requests, just above the flows that shadow the fan-out.
+/// The priority for follower requests, just above our flows that stop ovnkube-node's flows from
+/// copying a frame to every router.
 const FOLLOWER_PRIORITY: u16 = 14;
 /// The priority for requests from [`exempt_ports`].
 const EXEMPT_PRIORITY: u16 = 15;

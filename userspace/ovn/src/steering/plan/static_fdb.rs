@@ -17,3 +17,12 @@ pub struct StaticFdb {
     /// The entry's MAC.
     pub mac: Mac,
 }
+
+impl StaticFdb {
+    /// The OpenFlow port that the entry points to.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn openflow_port(&self) -> Port {
+        self.leads_to
+    }
+}

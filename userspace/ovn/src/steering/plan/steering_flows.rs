@@ -18,10 +18,10 @@ use crate::{
 /// conntrack (50) and the service ARP bypass flows (110).
 pub const STEERING_PRIORITY: u16 = 52;
 
-/// The priority of [`shadow_flows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP
+/// The priority of [`fan_out_override_flows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP
 /// and multicast NA (11) and its filter for the node's addresses (12), so that only these are
 /// shadowed.
-pub(super) const SHADOW_PRIORITY: u16 = 13;
+pub(super) const FAN_OUT_OVERRIDE_PRIORITY: u16 = 13;
 
 /// The priority of [`host_arp_flow`]. It must be above the request flows, which would otherwise
 /// stop the host's unicast requests from reaching the source.
@@ -97,7 +97,7 @@ fn to_followers(meter: u32) -> Vec<Action> {
 
 /// Whether the action is a packet-in or a learnt flow lookup, which neighsteer adds on top of the
 /// OKEP-6691 flows.
-pub(crate) const fn is_for_followers(action: &Action) -> bool {
+pub(crate) const fn is_neighsteer_extension(action: &Action) -> bool {
     matches!(
         action,
         Action::Controller { .. }
@@ -160,14 +160,14 @@ pub(super) fn host_arp_flow(group: &BridgeGroup) -> Option<Flow> {
 /// A multicast NS for the node's address still hits the priority 12 flow, which outputs to the
 /// source and `NORMAL`. As without neighsteer, one router receives two copies regardless of the
 /// number of followers. All other multicast NDP falls through to the catch-all.
-pub(super) fn shadow_flows(
+pub(super) fn fan_out_override_flows(
     group: &BridgeGroup,
     ingress: &IngressPort,
 ) -> impl Iterator<Item = Flow> {
     announcement_matches(group, ingress).map(|matches| {
         let mut actions = to_followers(BROADCAST_METER);
         actions.push(Action::Normal);
-        flow(SHADOW_PRIORITY, matches, actions)
+        flow(FAN_OUT_OVERRIDE_PRIORITY, matches, actions)
     })
 }
 

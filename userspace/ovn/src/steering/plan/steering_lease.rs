@@ -46,14 +46,14 @@ const OWNED_FLOWS: [(u8, Cookie); 6] = [
     (1, OVERRIDE_COOKIE),
 ];
 
-/// Builds the steering lease. It passes the renewal frame on to the spacer and exits, so the `Owns`
+/// Builds the steering lease. It passes the renewal frame on to the spacer and exits, so the `OwnsFlows`
 /// actions never run and only declare which flows are deleted with the lease.
 #[doc(hidden)]
 #[must_use]
 pub fn steering_lease_flow() -> Flow {
     let mut actions = vec![Action::Resubmit(SPACER_TABLE), ExtraAction::Exit.into()];
     for (table, cookie) in OWNED_FLOWS {
-        actions.push(ExtraAction::Owns(table, cookie).into());
+        actions.push(ExtraAction::OwnsFlows(table, cookie).into());
     }
     renewable_flow(RENEWAL_TABLE, actions)
 }

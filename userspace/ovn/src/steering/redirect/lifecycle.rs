@@ -343,7 +343,7 @@ impl Redirects {
                     .all(|hop| hop.allows_rewrite(*old, redirect.to))
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
-                && !routing.has_untraceable_route(group, ip.is_ipv4());
+                && !routing.has_untracked_route(group, ip.is_ipv4());
             redirect.routed = if is_routed {
                 redirect
                     .from

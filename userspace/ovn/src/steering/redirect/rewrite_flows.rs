@@ -50,6 +50,9 @@ const ON_LINK_PRIORITY: u16 = 20;
 /// The priority of the flows that rewrite packets routed through the neighbour.
 const ROUTED_PRIORITY: u16 = 10;
 
+/// Resubmits to table 0, so that ovnkube-node's flows handle the packet and it never visits `TABLE`.
+const SKIP_REWRITE_TABLE: Rewrite = Rewrite::Once(0);
+
 const LINK_LOCAL: Prefix = Prefix {
     address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)),
     length: 10,
@@ -67,16 +70,16 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
             IpAddr::V6(_) => Protocol::Ipv6,
         };
         let rewrite = Rewrite::Destination(redirect.to);
-        for old in &redirect.from {
-            let to_old = Match {
-                dl_dst: Some(*old),
+        for old_mac in &redirect.from {
+            let to_old_mac = Match {
+                dl_dst: Some(*old_mac),
                 protocol: Some(protocol),
                 ..Match::default()
             };
             let from_router = Match {
                 dl_src: Some(group.bridge_mac),
                 dl_vlan: group.gateway_vlan,
-                ..to_old.clone()
+                ..to_old_mac.clone()
             };
             // The entry flow, which passes the packet through `TABLE` once.
             flows.insert(RewriteFlow {
@@ -87,11 +90,17 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
 
             // Rewrite packets for the neighbour itself, and then those routed through it.
             let address = Some(host_prefix(redirect.ip));
-            flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
-            if redirect.routed.contains(old) {
-                flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
+            flows.insert(flow(ADDRESS_PRIORITY, &to_old_mac, address, rewrite));
+            let rewrites_routed_packets = redirect.routed.contains(old_mac);
+            if rewrites_routed_packets {
+                flows.insert(flow(ROUTED_PRIORITY, &to_old_mac, None, rewrite));
                 for prefix in direct_prefixes(group, redirect.ip) {
-                    flows.insert(flow(ON_LINK_PRIORITY, &to_old, Some(prefix), Rewrite::Keep));
+                    flows.insert(flow(
+                        ON_LINK_PRIORITY,
+                        &to_old_mac,
+                        Some(prefix),
+                        Rewrite::Keep,
+                    ));
                 }
             }
         }
@@ -157,8 +166,7 @@ fn bypass_flows(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item =
             ..Match::default()
         },
         destination: None,
-        // Continue with ovnkube-node's flows without visiting `TABLE`.
-        action: Rewrite::Once(0),
+        action: SKIP_REWRITE_TABLE,
         hard_timeout: EXEMPTION_TIMEOUT,
     })
 }

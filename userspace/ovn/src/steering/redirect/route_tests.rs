@@ -103,17 +103,19 @@ impl Northbound {
 #[test]
 fn ambiguous_route_prevents_redirecting_routed_traffic() {
     let external = &[&*GROUP.followers[0].external_port][..];
+    let host_without_row = "172.18.0.77";
+    let join_switch_hop = "100.64.0.1";
     for (prefix, next_hop, port, is_redirected) in [
         ("192.0.2.0/24", HOST, NO_PORT, NOT_REDIRECTED),
         ("192.0.2.0/24", NO_NEXT_HOP, external, NOT_REDIRECTED),
         ("192.0.2.0/24", HOST6, external, NOT_REDIRECTED),
         ("2001:db8::/32", HOST6, external, REDIRECTED),
         ("192.0.2.0/24", GATEWAY, NO_PORT, REDIRECTED),
-        ("192.0.2.0/24", "172.18.0.77", NO_PORT, REDIRECTED),
+        ("192.0.2.0/24", host_without_row, NO_PORT, REDIRECTED),
         ("192.0.2.0/24", "discard", NO_PORT, REDIRECTED),
         ("192.0.2.0/24", NO_NEXT_HOP, &["rtoj-GR_node"], REDIRECTED),
         ("2001:db8::/32", NO_NEXT_HOP, external, REDIRECTED),
-        ("10.244.0.0/16", "100.64.0.1", NO_PORT, REDIRECTED),
+        ("10.244.0.0/16", join_switch_hop, NO_PORT, REDIRECTED),
         // The masquerade next hop has a static binding and does not exist on the wire.
         ("10.96.0.0/16", "169.254.0.4", NO_PORT, REDIRECTED),
     ] {
@@ -144,6 +146,7 @@ fn reroute_policy_blocks_routed_redirect_until_deleted() {
 #[test]
 fn policy_effect_depends_on_ip_family_and_output_port() {
     let no_port: &[_] = &[];
+    let explicit_port: &[_] = &[uuid(1)];
     for (matches, next_hop, port, is_redirected) in [
         ("ip4.dst == 192.0.2.1", HOST6, no_port, NOT_REDIRECTED),
         ("pkt.mark == 1", HOST6, no_port, NOT_REDIRECTED),
@@ -152,7 +155,7 @@ fn policy_effect_depends_on_ip_family_and_output_port() {
         (
             "ip4.dst == 192.0.2.1",
             "203.0.113.1",
-            &[uuid(1)],
+            explicit_port,
             NOT_REDIRECTED,
         ),
     ] {

@@ -179,7 +179,7 @@ impl Node {
         };
 
         match lookup(0, mac) {
-            // The packet continues in table 0 without visiting the rewrite table.
+            // No flow matches, or one resubmits to table 0 without visiting the rewrite table.
             None | Some(Rewrite::Once(0)) => {}
             Some(Rewrite::Once(TABLE)) => match lookup(TABLE, mac) {
                 Some(Rewrite::Destination(new)) => mac = new,
@@ -336,10 +336,11 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
 
 #[test]
 fn unconfirmed_redirect_expires_sooner_than_confirmed() {
-    for (source, lifetime_ms) in [(MAC_A, UNCONFIRMED_MS), (MAC_B, MAX_LIFE_MS)] {
+    // A redirect is confirmed once the source's row has the new MAC.
+    for (source_mac, lifetime_ms) in [(MAC_A, UNCONFIRMED_MS), (MAC_B, MAX_LIFE_MS)] {
         let mut node = Node::with_rows(&[(HOST, MAC_A)]);
         node.announce(HOST, MAC_B);
-        node.set_rows(HOST, [Some(source), Some(MAC_A)]);
+        node.set_rows(HOST, [Some(source_mac), Some(MAC_A)]);
         assert_eq!(node.redirects.next_deadline(), Some(Millis(lifetime_ms)));
         node.wait(lifetime_ms - 1);
         assert_eq!(node.send(HOST, MAC_A), MAC_B);

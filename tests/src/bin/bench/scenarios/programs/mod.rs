@@ -39,7 +39,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     };
     let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
     // Also enable path tracking, which matches incoming TCP packets with outgoing ones.
-    shipped.track_paths(NODE_IP, NODE_IP6)?;
+    shipped.track_reachability(NODE_IP, NODE_IP6)?;
     let mut empty = Programs::open(BENCH, Some(&policy), None)?;
     let mut c_object = Ebpf::load(&compile(include_str!("program.c"))?)?;
     let c_program: &mut SchedClassifier = c_object

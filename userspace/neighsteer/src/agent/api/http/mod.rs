@@ -38,13 +38,13 @@ use self::{
     query::parameter,
     why::{PassiveWhy, WhyHandler},
 };
-use super::named::with_node_name;
+use super::named::with_node_field;
 use super::{
     agent_status::AgentStatus,
     socket::{Caller, Command, Control},
 };
 use crate::{
-    agent::{config::Config, errors::chain},
+    agent::{config::Config, errors::format_error_chain},
     topology::Prefix,
 };
 
@@ -341,7 +341,10 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
     let value = match caller.call(command).await {
         Ok(value) => value,
         Err(error) => {
-            return Reply::plain(StatusCode::SERVICE_UNAVAILABLE, &chain(&*error));
+            return Reply::plain(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &format_error_chain(&*error),
+            );
         }
     };
     match (path, value) {
@@ -370,7 +373,12 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
 async fn why_reply(server: &Server, query: Option<&str>) -> Reply {
     let report = match server.why.answer(query).await {
         Ok(report) => report,
-        Err(error) => return Reply::plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
+        Err(error) => {
+            return Reply::plain(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                &format_error_chain(&*error),
+            );
+        }
     };
     let name_response = server
         .caller
@@ -381,8 +389,7 @@ async fn why_reply(server: &Server, query: Option<&str>) -> Reply {
         .get("node")
         .and_then(Value::as_str)
         .unwrap_or_default();
-    // `/why` has no `Command` of its own. Passing `NodeName` adds a top-level `node` field.
-    let named_report = with_node_name(Command::NodeName, report, node);
+    let named_report = with_node_field(report, "node", node);
     Reply::ok(JSON, named_report.to_string())
 }
 

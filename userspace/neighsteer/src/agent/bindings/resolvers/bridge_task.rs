@@ -22,7 +22,7 @@ use super::{
     mac_change_reader::MacChangeReader,
 };
 use crate::{
-    agent::{clock::Clock, errors::chain, process::watchdog, tasks::or_pending},
+    agent::{clock::Clock, errors::format_error_chain, process::watchdog, tasks::or_pending},
     datapath::MacChange,
     ids::OfPort,
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
@@ -128,11 +128,11 @@ impl Task {
                         return self.stop(&mut connections).await;
                     };
                     self.release_leases().await;
-                    tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
+                    tracing::debug!(%bridge, error = %format_error_chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
                 Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !was_down => {
-                    tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: followers resolve neighbours without the agent");
+                    tracing::warn!(%bridge, error = %format_error_chain(&error), "no OpenFlow connection for packet-ins: followers resolve neighbours without the agent");
                     self.status.send_modify(|status| status.is_down = true);
                     self.report_connection_change().await;
                 }
@@ -241,17 +241,18 @@ impl Task {
     }
 
     /// Applies `Setup` and renews or releases each lease. The resolver lease is held while the
-    /// mirror can write and ovs-vswitchd is keeping up. The broadcast lease is held while no eBPF
-    /// ring buffer is open.
+    /// mirror can write and ovs-vswitchd is keeping up. The broadcast lease is held while the
+    /// agent cannot read MAC changes from the eBPF program.
     ///
     /// The steering lease is also renewed as long as the main loop, which drives the mirror, is
     /// running. It is never released here, so that it survives an agent restart.
     fn renew_leases(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
-        self.resolver.set_filters_requests(setup.filters_requests);
+        self.resolver
+            .set_filters_requests(setup.manager_filters_requests);
         self.mac_changes
-            .reopen_if_changed(setup.ring_source.as_ref());
+            .reopen_if_changed(setup.mac_change_ring.as_ref());
         // "Lasting" flows survive ovnkube-node's flow syncs, so they depend on a lease to stop
         // steering if the agent dies.
         if self.switch.has_lasting_flows() && !watchdog::is_stalled() {
@@ -279,8 +280,8 @@ impl Task {
                 .into_iter()
                 .collect::<Vec<_>>(),
             PacketIn::Ingress(FrameCopy { in_port, bytes }) => {
-                // The eBPF program saw this frame before ovs-vswitchd did and its reports determine
-                // the ordering, so apply them first.
+                // The eBPF program saw this frame before ovs-vswitchd did. Apply its reports first,
+                // because they show the order in which the MAC changes really arrived.
                 let changes = self.mac_changes.take_batch();
                 self.apply_mac_changes(&changes);
                 self.resolver.on_ingress(in_port, bytes.into(), now)

@@ -25,9 +25,9 @@ pub(super) struct Setup {
     /// Whether the mirror is connected and holds its lock, and steering is not suspended.
     pub(super) can_write: bool,
     /// Whether requests for the node would reach only the source without steering.
-    pub(super) filters_requests: bool,
+    pub(super) manager_filters_requests: bool,
     /// The ring buffer through which the uplink's eBPF program reports MAC changes, if any.
-    pub(super) ring_source: Option<MacChangeRing>,
+    pub(super) mac_change_ring: Option<MacChangeRing>,
     /// Total number of flows the agent has added to the bridge. Leases disappear along with our
     /// flows, so a change here triggers an immediate renewal.
     pub(super) flows_added: u64,

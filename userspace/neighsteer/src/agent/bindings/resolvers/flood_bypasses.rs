@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
-    agent::{errors::chain, tasks::propagate_panic},
+    agent::{errors::format_error_chain, tasks::propagate_panic},
     ids::OfPort,
     openflow::Switch,
     plan::{BYPASS_TIMEOUT, flood_bypass},
@@ -53,7 +53,7 @@ impl Bypasses {
         tracing::info!(%bridge, %port, "a gateway router is flooding neighbour solicitations: its requests bypass the resolver's queue");
         self.writes.spawn(async move {
             if let Err(error) = switch.add_flows(&bridge, &[flood_bypass(port)]).await {
-                tracing::warn!(%bridge, %port, error = %chain(&error), "cannot write the bypass for a flood; other followers' requests may be lost");
+                tracing::warn!(%bridge, %port, error = %format_error_chain(&error), "cannot write the bypass for a flood; other followers' requests may be lost");
             }
         });
     }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
 use crate::{
-    agent::{errors::chain, tasks::propagate_panic},
+    agent::{errors::format_error_chain, tasks::propagate_panic},
     openflow::{FrameWatch, Lease, Switch, SwitchError},
     plan::renewal,
 };
@@ -82,7 +82,7 @@ impl LeaseHolder {
         self.deletion = JoinSet::new();
         self.deletion.spawn(async move {
             if let Err(error) = switch.delete_by_cookie(&bridge, cookie).await {
-                tracing::debug!(%bridge, error = %chain(&error), "cannot delete a lease");
+                tracing::debug!(%bridge, error = %format_error_chain(&error), "cannot delete a lease");
             }
         });
     }

@@ -9,7 +9,7 @@ use std::{
 use tokio::io::{Interest, unix::AsyncFd};
 
 use crate::{
-    agent::{ebpf::attach::MacChangeRing, errors::chain},
+    agent::{ebpf::attach::MacChangeRing, errors::format_error_chain},
     datapath::{MacChange, MacChanges},
 };
 
@@ -22,7 +22,7 @@ const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 /// Reader for an uplink's eBPF ring buffer, if it has one.
 #[derive(Debug, Default)]
 pub(super) struct MacChangeReader {
-    ring_source: Option<MacChangeRing>,
+    mac_change_ring: Option<MacChangeRing>,
     ring: Option<AsyncFd<MacChanges>>,
     opened_at: Option<Instant>,
     /// Number of reports lost because the ring buffer was full or they were read too late.
@@ -30,28 +30,28 @@ pub(super) struct MacChangeReader {
 }
 
 impl MacChangeReader {
-    /// Reopens the ring buffer if `ring_source` has changed.
-    pub(super) fn reopen_if_changed(&mut self, ring_source: Option<&MacChangeRing>) {
-        if self.ring_source.as_ref() == ring_source {
+    /// Reopens the ring buffer if `mac_change_ring` has changed.
+    pub(super) fn reopen_if_changed(&mut self, mac_change_ring: Option<&MacChangeRing>) {
+        if self.mac_change_ring.as_ref() == mac_change_ring {
             return;
         }
-        self.ring_source = ring_source.cloned();
+        self.mac_change_ring = mac_change_ring.cloned();
         self.ring = None;
         self.opened_at = Some(Instant::now());
         #[expect(
             deprecated,
             reason = "the replacement is unsafe; `MacChanges` never changes its descriptor"
         )]
-        let open = |ring_source: &MacChangeRing| {
+        let open = |mac_change_ring: &MacChangeRing| {
             anyhow::Ok(AsyncFd::with_interest(
-                ring_source.open()?,
+                mac_change_ring.open()?,
                 Interest::READABLE,
             )?)
         };
-        match ring_source.map(open).transpose() {
+        match mac_change_ring.map(open).transpose() {
             Ok(ring) => self.ring = ring,
             Err(error) => {
-                tracing::warn!(error = %chain(&*error), "cannot read changed MACs from the eBPF program; broadcast ARP requests will trigger packet-ins instead");
+                tracing::warn!(error = %format_error_chain(&*error), "cannot read changed MACs from the eBPF program; broadcast ARP requests will trigger packet-ins instead");
             }
         }
     }

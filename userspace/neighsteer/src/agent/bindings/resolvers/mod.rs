@@ -31,7 +31,7 @@ use crate::{
         tasks::propagate_panic,
     },
     openflow::Switch,
-    plan::ManagerSigns,
+    plan::ManagerBehaviours,
     topology::BridgeGroup,
 };
 
@@ -92,8 +92,8 @@ impl Resolvers {
             setup: watch::Sender::new(Setup {
                 group: Arc::new(group.clone()),
                 can_write: false,
-                filters_requests: false,
-                ring_source: None,
+                manager_filters_requests: false,
+                mac_change_ring: None,
                 flows_added: 0,
             }),
             row_events,
@@ -105,24 +105,24 @@ impl Resolvers {
     }
 
     /// Updates the per-bridge state that the leases depend on: whether the mirror can write, the
-    /// eBPF report source and the number of flows added.
+    /// eBPF ring buffer for MAC changes and the number of flows added.
     pub(crate) fn update_leases(
         &self,
         can_write: impl Fn(&str) -> bool,
-        ring_source: impl Fn(&BridgeGroup) -> Option<MacChangeRing>,
+        mac_change_ring: impl Fn(&BridgeGroup) -> Option<MacChangeRing>,
         flows_added: impl Fn(&str) -> u64,
     ) {
         for (name, bridge) in &self.bridges {
             bridge.setup.send_if_modified(|setup| {
                 let can_write = can_write(name);
-                let ring_source = ring_source(&setup.group);
+                let mac_change_ring = mac_change_ring(&setup.group);
                 let flows_added = flows_added(name);
                 let has_changed = setup.can_write != can_write
-                    || setup.ring_source != ring_source
+                    || setup.mac_change_ring != mac_change_ring
                     || setup.flows_added != flows_added;
 
                 setup.can_write = can_write;
-                setup.ring_source = ring_source;
+                setup.mac_change_ring = mac_change_ring;
                 setup.flows_added = flows_added;
                 has_changed
             });
@@ -144,16 +144,16 @@ impl Resolvers {
         }
     }
 
-    /// Sets `filters_requests` on each resolver. It is true if, even without steering, the flows of
-    /// the bridge's manager (ovnkube-node) would deliver requests for the node only to the source.
-    pub(crate) fn set_managers(&self, managers: &Managers) {
+    /// Records for each resolver whether ovnkube-node's own flows already deliver requests for the
+    /// node only to the source, even without steering.
+    pub(crate) fn update_request_filtering(&self, managers: &Managers) {
         for (name, bridge) in &self.bridges {
-            let filters_requests = !managers
+            let manager_filters_requests = !managers
                 .get(name)
-                .is_some_and(ManagerSigns::relies_on_floods);
+                .is_some_and(ManagerBehaviours::relies_on_floods);
             bridge.setup.send_if_modified(|setup| {
-                let has_changed = setup.filters_requests != filters_requests;
-                setup.filters_requests = filters_requests;
+                let has_changed = setup.manager_filters_requests != manager_filters_requests;
+                setup.manager_filters_requests = manager_filters_requests;
                 has_changed
             });
         }
@@ -196,6 +196,7 @@ impl Resolvers {
         self.bridges.clear();
         self.events.close();
         let join_all = async { while self.tasks.join_next().await.is_some() {} };
-        drop(timeout(STOP_TIMEOUT, join_all).await);
+        // A timeout is harmless, because the leases expire anyway.
+        let _ = timeout(STOP_TIMEOUT, join_all).await;
     }
 }

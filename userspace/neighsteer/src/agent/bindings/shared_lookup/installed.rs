@@ -2,7 +2,7 @@
 //! both the agent and the CLI.
 //!
 //! The shared lookup lets a follower that has no `MAC_Binding` row use the source router's binding.
-//! Exception flows override the result for individual addresses.
+//! Exception flows override the MAC for individual addresses.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -64,7 +64,7 @@ impl FlowsAndMeters {
     ) -> Result<Self, Error> {
         let mut pipeline = Pipeline::connect(switch, bridge).await?;
         let mut lookup = discover(&mut pipeline, groups).await?;
-        // Each flow monitor returns existing flows, which may show that another one is needed.
+        // The flows that one monitor returns may show that a further monitor is needed.
         while let Some((table, fields)) = lookup.next_monitor() {
             pipeline.monitor(table, &fields).await?;
             for event in pipeline.take_events() {
@@ -90,7 +90,7 @@ impl FlowsAndMeters {
 
     /// Copies installed exception flows into the plan. They can't be recomputed, because only a
     /// running agent has the list of MACs that they substitute for the source's.
-    pub(crate) fn copy_exceptions_from(&mut self, installed: &Self) {
+    pub(crate) fn copy_mac_overrides_from(&mut self, installed: &Self) {
         for flow in &installed.flows {
             if is_exception(flow.table, flow.priority) && !self.flows.contains(flow) {
                 self.flows.push(flow.clone());

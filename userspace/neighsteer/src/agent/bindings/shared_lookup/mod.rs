@@ -30,7 +30,7 @@ pub(crate) struct Report {
     /// The status of all other bridges.
     pub(crate) inactive_status: Status,
     /// `(follower external port, neighbour)` pairs that need a row.
-    pub(crate) used_pairs: Vec<(Arc<str>, IpAddr)>,
+    pub(crate) needed_rows: Vec<(Arc<str>, IpAddr)>,
     /// Whether the installed flows send packet-ins or override the source's MAC for followers.
     needs_mirror: bool,
 }
@@ -74,9 +74,10 @@ impl SharedLookup {
             let mut has_changed = false;
             for (bridge, group) in groups {
                 let old_exceptions = group.exceptions.clone();
-                let old_muted = group.muted.clone();
+                let old_muted = group.followers_without_packet_ins.clone();
                 update(bridge, group);
-                has_changed |= group.exceptions != old_exceptions || group.muted != old_muted;
+                has_changed |= group.exceptions != old_exceptions
+                    || group.followers_without_packet_ins != old_muted;
             }
             has_changed
         });
@@ -84,8 +85,8 @@ impl SharedLookup {
 
     /// Removes everything that depends on a running agent: packet-ins, their meters, and the
     /// flows that override the source's MAC.
-    pub(crate) async fn end_mirroring(&mut self) {
-        self.update_groups(|_, group| group.end_mirroring());
+    pub(crate) async fn continue_without_mirror(&mut self) {
+        self.update_groups(|_, group| group.continue_without_mirror());
         let completion = self.report.wait_for(|report| !report.needs_mirror);
         if timeout(STOP_TIMEOUT, completion).await.is_err() {
             tracing::warn!(

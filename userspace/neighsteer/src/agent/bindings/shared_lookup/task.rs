@@ -21,7 +21,7 @@ use super::{
     installed::{Error, FlowsAndMeters, discover, installed_meters},
 };
 use crate::{
-    agent::{clock::Clock, errors::chain, write_rate::WriteRate},
+    agent::{clock::Clock, errors::format_error_chain, write_rate::WriteRate},
     openflow::{
         Switch, SwitchError,
         pipeline::Pipeline,
@@ -31,14 +31,14 @@ use crate::{
 
 /// How often to renew the lease and verify a lookup by tracing it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
-/// How often to send the mirrors the pairs that need a row. OVN turns each batch of rows into
-/// flows, which makes ovs-vswitchd revalidate its entire datapath.
+/// How often to report to the mirrors which rows the followers need. OVN turns each batch of rows
+/// into flows, which makes ovs-vswitchd revalidate its entire datapath.
 const BATCH_INTERVAL: Duration = Duration::from_secs(3);
 /// Minimum interval between replans once [`PLAN_BURST`] is exhausted.
 const PLAN_INTERVAL: Duration = Duration::from_millis(100);
 const PLAN_BURST: u32 = 20;
 /// Minimum interval between meter dumps. Excess packet-ins don't prove that a meter is missing,
-/// because all segments of a large TCP packet pass through it together.
+/// because a large TCP packet passes the meter as a whole and is only then split into segments.
 const METER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Consecutive failures before the lookup is reported as unavailable rather than starting. This
 /// takes a few seconds.
@@ -58,8 +58,8 @@ struct Connection<'a> {
     pipeline: Pipeline,
     lookup: Lookup,
     meters: BTreeSet<u32>,
-    /// Whether all flows have been written on this connection. Flows left by another agent may have
-    /// a timeout.
+    /// Whether all flows have been written on this connection. The first write replaces every flow,
+    /// because those left by another agent may have a timeout and expire.
     has_written: bool,
 }
 
@@ -107,7 +107,7 @@ impl Task {
 
     fn report_failure(&mut self, error: &Error) {
         self.failures = self.failures.saturating_add(1);
-        let reason = chain(error);
+        let reason = format_error_chain(error);
         if self.failures == START_ATTEMPTS {
             tracing::warn!(%reason, "the shared lookup is unavailable; followers resolve neighbours on demand");
         }
@@ -131,7 +131,7 @@ impl Task {
         if let Ok(installed) = FlowsAndMeters::installed(&self.switch, bridge).await
             && let Err(error) = installed.delete(&self.switch, bridge).await
         {
-            tracing::warn!(error = %chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
+            tracing::warn!(error = %format_error_chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
         }
     }
 
@@ -205,7 +205,7 @@ impl Task {
                 _ = batch_timer.tick() => {
                     // The lookup has worked for a whole interval, so forget earlier failures.
                     self.failures = 0;
-                    self.report_pairs(&mut connection.lookup, &groups);
+                    self.report_needed_rows(&mut connection.lookup, &groups);
                 }
             }
         }
@@ -240,14 +240,17 @@ impl Task {
         });
     }
 
-    fn report_pairs(&self, lookup: &mut Lookup, groups: &Groups) {
-        let used = lookup.take_used_pairs(self.clock.now().at);
-        // A muted follower has no room for more rows and sends no packet-ins. Always notify while
+    fn report_needed_rows(&self, lookup: &mut Lookup, groups: &Groups) {
+        let needed_rows = lookup.take_used_pairs(self.clock.now().at);
+        // A follower that has no room for more rows sends no packet-ins. Always notify while
         // there is one, so that the mirror rechecks whether it has room again.
-        let has_muted = groups.values().any(|group| !group.muted.is_empty());
+        let has_full_follower = groups
+            .values()
+            .any(|group| !group.followers_without_packet_ins.is_empty());
         self.report.send_if_modified(|report| {
-            let has_changed = has_muted || !report.used_pairs.is_empty() || !used.is_empty();
-            report.used_pairs = used;
+            let has_changed =
+                has_full_follower || !report.needed_rows.is_empty() || !needed_rows.is_empty();
+            report.needed_rows = needed_rows;
             has_changed
         });
     }

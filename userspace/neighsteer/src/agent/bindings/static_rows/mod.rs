@@ -23,7 +23,7 @@ use crate::{
     agent::{
         clock::Clock,
         db::transact::{self, TableWriter},
-        errors::chain,
+        errors::format_error_chain,
         state::StateFile,
     },
     ids::Mac,
@@ -39,7 +39,8 @@ use crate::{
 const MAX_LISTED_ROWS: usize = 10;
 
 /// A completed static binding transaction or a change in the northbound lock state.
-/// The key is `()` because one state machine serves all bridges.
+/// The first type parameter identifies the state machine that produced the transaction. It is `()`
+/// because one state machine serves all bridges.
 pub type WriteEvent = transact::WriteEvent<(), RowWrite, Reason>;
 
 /// Rows left in the northbound database by previous runs, found at startup or by a later survey.
@@ -47,11 +48,11 @@ pub type WriteEvent = transact::WriteEvent<(), RowWrite, Reason>;
 pub(crate) struct InheritedRows {
     /// Ports where we own rows. Cleared once the state machine has received its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
-    /// Static bindings written by an earlier release that didn't mark its UUIDs, mapped to their
+    /// Static bindings written by an earlier release without our ownership mark, mapped to their
     /// MACs.
     pub(crate) legacy_rows: BTreeMap<Uuid, Option<Mac>>,
-    /// Whether the ports that such a release recorded in the state file can be cleared once the
-    /// rows in `legacy_rows` are gone.
+    /// Whether the ports that an earlier release recorded in the state file can be cleared once
+    /// the rows in `legacy_rows` are gone.
     pub(crate) may_clear_recorded_ports: bool,
     /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
     /// survey succeeds.
@@ -65,7 +66,7 @@ impl From<Survey> for InheritedRows {
             ports: survey.ports(),
             legacy_rows: legacy_rows.map(|row| (row.uuid, row.mac)).collect(),
             may_clear_recorded_ports: survey.is_conclusive(),
-            inconclusive_bridges: Some(survey::inconclusive_bridges(&survey.gates)),
+            inconclusive_bridges: Some(survey::inconclusive_bridges(&survey.ovnkube_feature_gates)),
         }
     }
 }
@@ -119,11 +120,12 @@ impl StaticRows {
         state: StateFile,
         inherited: InheritedRows,
     ) -> Self {
+        let no_lock_yet = None;
         Self {
             lock_to_request: Some(lock),
             inherited,
             ..Self::from_writer(
-                TableWriter::new(client, None, TABLE),
+                TableWriter::new(client, no_lock_yet, TABLE),
                 clock,
                 settings,
                 state,
@@ -162,7 +164,7 @@ impl StaticRows {
 
     /// Merges in the result of a later survey. The caller should replan afterwards, as new ports
     /// may have been found.
-    pub(crate) fn inherit(&mut self, mut surveyed: InheritedRows) {
+    pub(crate) fn merge_inherited_rows(&mut self, mut surveyed: InheritedRows) {
         for (row, mac) in &surveyed.legacy_rows {
             self.machine.adopt(*row, *mac);
         }
@@ -376,7 +378,7 @@ impl StaticRows {
         match self.state.set_static_ports(BTreeSet::new()) {
             Ok(()) => self.inherited.may_clear_recorded_ports = false,
             Err(error) => {
-                tracing::warn!(error = %chain(&error), "cannot remove the ports of an earlier release from the state file");
+                tracing::warn!(error = %format_error_chain(&error), "cannot remove the ports of an earlier release from the state file");
             }
         }
     }
@@ -427,7 +429,7 @@ impl StaticRows {
                 );
             }
             Err(error) => {
-                tracing::warn!(rows, error = %chain(&error), "a static binding transaction failed");
+                tracing::warn!(rows, error = %format_error_chain(&error), "a static binding transaction failed");
                 self.machine
                     .on_failure(batch.id, &batch.failure(&error), now);
             }

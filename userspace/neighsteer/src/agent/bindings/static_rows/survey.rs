@@ -58,7 +58,10 @@ impl Gate {
 }
 
 /// Reads the [`Gate`] for every bridge with gateway routers, including bridges without a group.
-pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
+pub(crate) async fn read_ovnkube_steering_gates(
+    connection: &Connection,
+    model: &Model,
+) -> BTreeMap<Arc<str>, Gate> {
     let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
     read_gates(connection, bridges).await
 }
@@ -100,7 +103,7 @@ pub(crate) struct Survey {
     /// Ports referenced by `rows` that no longer exist.
     pub(crate) deleted_ports: BTreeSet<Arc<str>>,
     /// Whether OVN-Kubernetes is steering each bridge itself.
-    pub(crate) gates: BTreeMap<Arc<str>, Gate>,
+    pub(crate) ovnkube_feature_gates: BTreeMap<Arc<str>, Gate>,
     /// The configured masquerade subnets, plus any found in router routes.
     pub(crate) masquerade: Masquerade,
     /// Maps each port to its bridge.
@@ -108,7 +111,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads the static bindings, and determines which are ours. `recorded` are the ports that an
+    /// Reads the static bindings, and determines which are ours. `state_file_ports` are the ports that an
     /// earlier release listed in the state file.
     ///
     /// # Errors
@@ -117,7 +120,7 @@ impl Survey {
         connection: &Connection,
         local_routers: &[LocalRouter],
         gates: BTreeMap<Arc<str>, Gate>,
-        recorded: &BTreeSet<Arc<str>>,
+        state_file_ports: &BTreeSet<Arc<str>>,
         masquerade: &Masquerade,
     ) -> Result<Self, SnapshotError> {
         let route_table = Table::StaticRoute.name();
@@ -128,7 +131,7 @@ impl Survey {
         let ports = Ports::from_snapshot(&snapshot, local_routers);
         // OVN-Kubernetes writes its own static bindings for addresses in the masquerade subnets.
         // The local routers' routes show which subnets those are.
-        let route_subnets = snapshot.rows(route_table).filter_map(|(_, route)| {
+        let extra_subnets_from_routes = snapshot.rows(route_table).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok().flatten()?;
             if !ports.local.contains(&port) {
                 return None;
@@ -137,7 +140,7 @@ impl Survey {
             let next_hop = route.string("nexthop").ok()?;
             Masquerade::subnet_from_route(&prefix, &next_hop)
         });
-        let masquerade = masquerade.with(route_subnets);
+        let masquerade = masquerade.with(extra_subnets_from_routes);
 
         let mut rows: Vec<_> = snapshot
             .rows(TABLE)
@@ -146,7 +149,13 @@ impl Survey {
             .collect();
         rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
         let is_gate_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
-        claim_unmarked_rows(&mut rows, recorded, local_routers, &masquerade, is_gate_off);
+        claim_unmarked_rows(
+            &mut rows,
+            state_file_ports,
+            local_routers,
+            &masquerade,
+            is_gate_off,
+        );
 
         let deleted_ports = rows
             .iter()
@@ -159,7 +168,7 @@ impl Survey {
             deleted_ports: deleted_ports.cloned().collect(),
             bridges: bridges.collect(),
             rows,
-            gates,
+            ovnkube_feature_gates: gates,
             masquerade,
         })
     }
@@ -176,16 +185,16 @@ impl Survey {
     /// Returns `true` if every bridge's gate is known, meaning that another survey wouldn't
     /// identify any more rows as ours.
     pub(crate) fn is_conclusive(&self) -> bool {
-        self.gates.values().all(Gate::is_known)
+        self.ovnkube_feature_gates.values().all(Gate::is_known)
     }
 
     /// Returns rows that are neither provably ours nor known to be used by OVN-Kubernetes.
-    pub(crate) fn unexplained(&self) -> impl Iterator<Item = &StaticRow> {
+    pub(crate) fn rows_with_unknown_owner(&self) -> impl Iterator<Item = &StaticRow> {
         self.rows.iter().filter(|row| {
             let gate = self
                 .bridges
                 .get(&row.port)
-                .and_then(|bridge| self.gates.get(bridge));
+                .and_then(|bridge| self.ovnkube_feature_gates.get(bridge));
             let is_used_by_ovn_kubernetes = matches!(gate, Some(Gate::On))
                 || row.ip.is_some_and(|ip| self.masquerade.contains(ip));
             row.owner == Owner::Foreign

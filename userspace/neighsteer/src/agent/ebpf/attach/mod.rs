@@ -28,7 +28,7 @@ pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
 #[cfg(not(without_released))]
 pub use crate::released::attach::*;
 use crate::{
-    agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::chain},
+    agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::format_error_chain},
     datapath::{
         AttachOptions, Attached, DatapathError, Direction, Hook, MacChangeMaps,
         attach::attach_member,
@@ -90,6 +90,7 @@ struct Attempt {
 pub struct Attachments {
     /// `None` with `--datapath none`, in which case nothing is attached.
     hook: Option<Hook>,
+    /// The packet mark from `--tag`. `None` disables marking.
     tag: Option<u32>,
     validate: Validate,
     bpffs: PathBuf,
@@ -108,8 +109,8 @@ pub struct Attachments {
     waiting: BTreeSet<String>,
     /// Pending `(old, new)` interface renames whose pins still need moving, oldest first.
     renames: Vec<(String, String)>,
-    /// Interfaces that have lost their program. Their pins are removed once the interface is not
-    /// wanted.
+    /// Interfaces that have lost their program. An interface's pins are removed once it no longer
+    /// needs a program.
     lost: BTreeSet<String>,
     is_survey_due: bool,
     /// The running job. Limited to one because each attach attempt briefly needs about 10 MB for
@@ -396,7 +397,7 @@ impl Attachments {
                 }
             }
             Err(error) => {
-                let message = chain(&error);
+                let message = format_error_chain(&error);
                 let previous = self.attempts.get(&interface);
                 let previous_error = previous.and_then(|previous| previous.result.as_ref().err());
                 if previous_error != Some(&message) {
@@ -424,7 +425,7 @@ impl Attachments {
         let name = interface.to_owned();
         let task = tokio::spawn(async move {
             let Err(error) = crate::datapath::log::drain(program_id).await;
-            tracing::warn!(interface = %name, error = %chain(&error), "cannot read the eBPF program's log");
+            tracing::warn!(interface = %name, error = %format_error_chain(&error), "cannot read the eBPF program's log");
         });
         let previous = self.logs.insert(interface.to_owned(), task.abort_handle());
         if let Some(previous) = previous {

@@ -33,7 +33,8 @@ impl Attachments {
             return Err("--datapath none is set".to_owned());
         }
         let mut maps = None;
-        for interface in group.counted_interfaces() {
+        let uplink_interfaces = group.counted_interfaces();
+        for interface in uplink_interfaces {
             let not_attached = || format!("the eBPF program is not attached to {interface}");
             let ids = self
                 .attempts
@@ -68,11 +69,13 @@ impl Attachments {
             .counted_interfaces()
             .filter_map(|name| self.attempts.get(&**name)?.result.as_ref().ok());
         let mut warnings = attached.flat_map(|attached| &attached.warnings);
+        let lacks_egress_hook =
+            |warning: &Warning| matches!(warning, Warning::LeavingNotCounted { .. });
         if self.has_hardware_offload {
             Some("with hardware offload, packets bypass the eBPF program")
         } else if self.hook == Some(Hook::Xdp) {
             Some("--datapath xdp sees no outgoing packets")
-        } else if warnings.any(|warning| matches!(warning, Warning::LeavingNotCounted { .. })) {
+        } else if warnings.any(lacks_egress_hook) {
             Some("the eBPF program is not attached to the uplink's egress hook")
         } else {
             None

@@ -17,7 +17,7 @@ pub(crate) struct MacChangeRing {
     interface: String,
     bpffs: PathBuf,
     /// The kernel's ID for the ring buffer map.
-    ring: u32,
+    map_id: u32,
 }
 
 impl MacChangeRing {
@@ -32,8 +32,9 @@ impl Attachments {
     /// Returns the MAC change ring buffer for a group's uplink, or `None` if changes could be
     /// missed. Every uplink interface must have an up-to-date program that sees all broadcast
     /// frames, including their VLAN tags.
-    pub(crate) fn mac_change_ring(&self, group: &BridgeGroup) -> Option<MacChangeRing> {
-        self.shared_ring(group.counted_interfaces().map(|name| &**name))
+    pub(crate) fn mac_change_ring_buffer(&self, group: &BridgeGroup) -> Option<MacChangeRing> {
+        let ebpf_interfaces = group.counted_interfaces().map(|name| &**name);
+        self.shared_ring(ebpf_interfaces)
     }
 
     /// Returns the ring buffer if all `interfaces` report every MAC change through the same one.
@@ -50,26 +51,26 @@ impl Attachments {
         is_shared.then(|| MacChangeRing {
             interface: first.to_owned(),
             bpffs: self.bpffs.clone(),
-            ring: maps.ring,
+            map_id: maps.ring,
         })
     }
 
     /// An interface's maps for MAC changes; `None` if its program may miss a change.
     fn reporting_maps(&self, interface: &str) -> Option<MacChangeMaps> {
-        let attempt = self.attempts.get(interface)?;
+        let attach_attempt = self.attempts.get(interface)?;
         let hides_tags = |warning: &Warning| {
             matches!(
                 warning,
                 Warning::RxVlanOffload { .. } | Warning::RxVlanOffloadUnknown { .. }
             )
         };
-        let attached = attempt.result.as_ref().ok()?;
+        let attached = attach_attempt.result.as_ref().ok()?;
         let sees_tags = !attached.warnings.iter().any(hides_tags);
-        let is_up_to_date = self.wanted.get(interface) == Some(&attempt.options)
-            && attempt.bond == self.bond_members(interface);
-        let is_uplink = attempt.options.policy.is_some();
+        let is_up_to_date = self.wanted.get(interface) == Some(&attach_attempt.options)
+            && attach_attempt.bond == self.bond_members(interface);
+        let is_uplink = attach_attempt.options.policy.is_some();
         if sees_tags && is_up_to_date && is_uplink {
-            attempt.maps
+            attach_attempt.maps
         } else {
             None
         }

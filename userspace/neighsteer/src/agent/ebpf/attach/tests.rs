@@ -91,7 +91,7 @@ fn mark_attached(attachments: &mut Attachments, interface: &str, maps: MacChange
         interface: interface.to_owned(),
         interface_index: 1,
         mode: crate::datapath::Mode::Tcx,
-        program_id: maps.last_macs,
+        program_id: 1,
         replaced: false,
         counters_kept: false,
         warnings: Vec::new(),
@@ -108,19 +108,19 @@ fn mark_attached(attachments: &mut Attachments, interface: &str, maps: MacChange
 }
 
 #[test]
-fn reporting_requires_visibility_of_all_frames_and_tags() {
+fn mac_changes_are_reported_only_if_all_frames_and_vlan_tags_are_visible() {
     let mut attachments = attachments("eth0");
-    let report_ring = |attachments: &Attachments| attachments.shared_ring(["eth0"].into_iter());
-    assert_eq!(report_ring(&attachments), None);
+    let mac_change_ring = |attachments: &Attachments| attachments.shared_ring(["eth0"].into_iter());
+    assert_eq!(mac_change_ring(&attachments), None);
     mark_attached(&mut attachments, "eth0", MAPS);
-    let first = report_ring(&attachments).unwrap();
+    let first = mac_change_ring(&attachments).unwrap();
     let same_ring = MacChangeMaps {
         last_macs: 3,
         ..MAPS
     };
     mark_attached(&mut attachments, "eth0", same_ring);
     assert_eq!(
-        report_ring(&attachments).unwrap(),
+        mac_change_ring(&attachments).unwrap(),
         first,
         "the ring should be unchanged"
     );
@@ -129,17 +129,17 @@ fn reporting_requires_visibility_of_all_frames_and_tags() {
         last_macs: 5,
     };
     mark_attached(&mut attachments, "eth0", new_ring);
-    assert_ne!(report_ring(&attachments).unwrap(), first);
+    assert_ne!(mac_change_ring(&attachments).unwrap(), first);
 
     // Offloads hide frames or VLAN tags from the program, so its reports would be incomplete.
     attachments.has_hardware_offload = true;
-    assert_eq!(report_ring(&attachments), None);
+    assert_eq!(mac_change_ring(&attachments), None);
     attachments.has_hardware_offload = false;
     let attempt = attachments.attempts.get_mut("eth0").unwrap();
     let interface = "eth0".to_owned();
     let warning = crate::datapath::Warning::RxVlanOffload { interface };
     attempt.result.as_mut().unwrap().warnings.push(warning);
-    assert_eq!(report_ring(&attachments), None);
+    assert_eq!(mac_change_ring(&attachments), None);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn status_shows_drop_only_for_uplinks() {
 }
 
 #[test]
-fn bond_reports_once_all_members_share_maps() {
+fn bond_reports_mac_changes_once_all_members_share_maps() {
     let members = ["eth0", "eth1"];
     let mut attachments = attachments("eth0");
     mark_attached(&mut attachments, "eth0", MAPS);

@@ -11,7 +11,7 @@ use crate::{
     agent::state::{BridgeState, FdbEntry},
     ids::OfPort,
     openflow::{Flow, FlowChanges},
-    plan::{LEASE_COOKIE, ManagerSigns, ServiceFlows},
+    plan::{LEASE_COOKIE, ManagerBehaviours, ServiceFlows},
 };
 
 /// One change to a bridge's static FDB entries.
@@ -46,13 +46,14 @@ pub struct Difference {
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,
-    /// The fallback flows, their overrides and the steering lease to add and delete.
+    /// Changes to the fallback flows, to the flows that mask them while the agent runs, and to the
+    /// steering lease.
     pub(crate) fallback: FlowChanges,
     /// Every flow that steering needs on this bridge, even if it is not installed or is being
     /// withdrawn.
     pub(crate) wanted: Vec<Flow>,
     /// The ovnkube-node behaviour inferred from the bridge's flows.
-    pub(crate) manager: ManagerSigns,
+    pub(crate) manager: ManagerBehaviours,
     /// Number of flows read during the comparison.
     pub(crate) flows_read: usize,
     /// How many ports should have no-flood.
@@ -65,7 +66,7 @@ pub struct Difference {
     /// Whether another program steers the bridge.
     pub(super) taken_over: bool,
     /// With `--flows complete`, a description of OVN-Kubernetes' flows if the bridge has any.
-    pub(super) managed: Option<String>,
+    pub(super) ovnkube_flows: Option<String>,
     /// Whether the bridge still lacks ovnkube-node's flows.
     pub(super) awaits_manager: bool,
     /// The bridge's record in the state file once this difference is applied.
@@ -110,7 +111,7 @@ impl Difference {
 
     /// Whether our flows must be removed regardless of the plan.
     pub(crate) fn must_withdraw_flows(&self) -> bool {
-        self.awaits_manager || self.managed.is_some() || self.stands_down()
+        self.awaits_manager || self.ovnkube_flows.is_some() || self.stands_down()
     }
 
     /// Changes to static FDB entries.

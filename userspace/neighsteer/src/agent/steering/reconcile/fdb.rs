@@ -64,7 +64,8 @@ impl Bridge<'_> {
 
             // Up to v1.3, ovnkube-node puts its entry in VLAN 0 even when a gateway VLAN is
             // configured.
-            let manager_has_own_entry = !difference.manager.uses_no_flood()
+            let is_v1_3_or_older = !difference.manager.uses_no_flood();
+            let manager_has_own_entry = is_v1_3_or_older
                 && present.iter().any(|other| {
                     other.mac == entry.mac && other.vlan == 0 && !own_entries.contains(other)
                 });

@@ -12,7 +12,7 @@ mod flags;
 use anyhow::Context as _;
 use neighsteer_ovn::shared_lookup;
 
-use super::damage::covering_matches;
+use super::pending_repairs::covering_matches;
 #[cfg(not(without_released))]
 pub use crate::released::config::refuse_managed;
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
     plan::{
         self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, LEASE_COOKIE, MANAGER_COOKIE,
-        ManagerSigns, OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff,
+        ManagerBehaviours, OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff,
         is_steered_by_others, is_steering, manager_flows,
     },
 };
@@ -64,7 +64,7 @@ pub(crate) enum Purpose {
 ///
 /// # Errors
 /// Returns the first managed bridge found.
-pub(crate) async fn ensure_unmanaged(
+pub(crate) async fn reject_complete_flows_on_managed_bridges(
     model: &Model,
     config: &Config,
     switch: &Switch,
@@ -99,7 +99,7 @@ impl Bridge<'_> {
         self.apply(&difference)
             .await
             .with_context(|| format!("cannot steer on bridge {}", self.name))?;
-        if let Some(flows) = difference.managed {
+        if let Some(flows) = difference.ovnkube_flows {
             let bridge = self.name.to_owned();
             return Err(Managed { bridge, flows }.into());
         }
@@ -133,7 +133,7 @@ impl Bridge<'_> {
         let has_own_flows = !ours.is_empty();
         let flows_to_withdraw = plan::diff(&[], &ours).delete;
         let installed: Vec<_> = ours.into_iter().chain(theirs).collect();
-        let manager = ManagerSigns::from_flows(&installed);
+        let manager = ManagerBehaviours::from_flows(&installed);
 
         // Adapt the plan to this release of ovnkube-node, and add the flows for services.
         let mut plan = self.desired.plan.adapted_to(&manager);
@@ -145,7 +145,8 @@ impl Bridge<'_> {
             flows.add = self.flows_without_meter(&wanted).await?;
         }
 
-        // Lasting flows are written in a form that survives ovnkube-node's periodic syncs.
+        // Fallback flows take over if the agent crashes, so they are only useful as lasting flows,
+        // which survive ovnkube-node's periodic syncs.
         let mut fallback = Vec::new();
         if self.switch.has_lasting_flows() {
             fallback = plan.flows_for_crash(&manager);
@@ -155,12 +156,12 @@ impl Bridge<'_> {
             plan.no_flood.clear();
         }
 
-        let taken_over = flows.foreign.iter().any(is_steering)
+        let conflicting_flows = &flows.foreign;
+        let taken_over = conflicting_flows.iter().any(is_steering)
             || (!has_plan && is_steered_by_others(&installed));
-        let is_complete_mode = self.desired.alone;
         let mut difference = Difference {
             taken_over,
-            managed: if has_plan && is_complete_mode {
+            ovnkube_flows: if has_plan && self.desired.is_complete_mode() {
                 manager_flows(&installed)
             } else {
                 None
@@ -194,6 +195,7 @@ impl Bridge<'_> {
         }
         difference.no_flood_ports = plan.no_flood.len();
         if !plan.flows.iter().any(is_steering) {
+            // Without steering flows, any of our meters that remain must be deleted.
             difference.meters = self
                 .switch
                 .packet_in_meters(self.name, &plan::METERS)
@@ -205,8 +207,8 @@ impl Bridge<'_> {
         if !difference.taken_over {
             // An agent that has only ever observed leaves all flags alone.
             let was_steered = has_own_flows || !difference.meters.is_empty() || self.state.paused();
-            let adopt_flags = has_plan || was_steered || purpose == Purpose::Cleanup;
-            self.compare_flags(&plan, adopt_flags, &mut difference)
+            let adopt_unrecorded_flags = has_plan || was_steered || purpose == Purpose::Cleanup;
+            self.compare_flags(&plan, adopt_unrecorded_flags, &mut difference)
                 .await?;
             self.compare_fdb(&plan, &mut difference).await?;
         }
@@ -249,7 +251,7 @@ impl Bridge<'_> {
             return Ok(flows);
         }
 
-        let needs_manager_flows = self.desired.may_be_taken_over()
+        let needs_manager_flows = self.desired.may_be_steered_by_ovnkube()
             || *record != BridgeState::default()
             || purpose == Purpose::Cleanup;
         if needs_manager_flows {
@@ -264,9 +266,7 @@ impl Bridge<'_> {
     /// Whether to wait for ovnkube-node to install its flows first. This applies in overlay mode on
     /// the default network's bridge.
     const fn must_install_after_manager(&self) -> bool {
-        let carries_default_network = self.desired.plan.shares_no_flood;
-        let is_overlay_mode = !self.desired.alone;
-        carries_default_network && is_overlay_mode
+        self.desired.carries_default_network() && !self.desired.is_complete_mode()
     }
 
     /// Whether ovnkube-node has yet to install its flows; see [`awaits_manager`]. The flows from the

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     BridgeSteering,
-    damage::{self, Damage},
+    pending_repairs::{self, PendingRepairs},
     shared::{Managers, Steering},
     watches::Watches,
 };
@@ -35,7 +35,7 @@ use crate::{
     },
     openflow::{Flow, FlowKey},
     ovsdb::Backoff,
-    plan::ManagerSigns,
+    plan::ManagerBehaviours,
 };
 
 /// Poll interval while waiting for ovnkube-node's flows, which our flow monitors do not cover.
@@ -59,13 +59,13 @@ pub(super) struct BridgeTask {
     watches: Watches,
     status: BridgeSteering,
     /// The ovnkube-node behaviour detected by the last comparison.
-    manager: ManagerSigns,
-    /// Publishes each bridge's `manager` to the rest of the agent.
-    managers: watch::Sender<Managers>,
+    manager_behaviours: ManagerBehaviours,
+    /// Publishes each bridge's `manager_behaviours` to the rest of the agent.
+    behaviours_sender: watch::Sender<Managers>,
     /// How long the last comparison took.
     comparison_time: Duration,
     /// The lost flows and other drift that have yet to be repaired.
-    damage: Damage,
+    pending_repairs: PendingRepairs,
     repair_rate: WriteRate,
     /// When to run a repair that was deferred by the rate limit.
     repair_at: Option<Instant>,
@@ -92,7 +92,7 @@ impl BridgeTask {
     pub(super) fn new(
         steering: Arc<Steering>,
         bridge: Arc<str>,
-        managers: watch::Sender<Managers>,
+        behaviours_sender: watch::Sender<Managers>,
     ) -> Self {
         Self {
             desired: DesiredBridge::default(),
@@ -102,10 +102,10 @@ impl BridgeTask {
                 bridge: bridge.to_string(),
                 ..BridgeSteering::default()
             },
-            manager: ManagerSigns::default(),
-            managers,
+            manager_behaviours: ManagerBehaviours::default(),
+            behaviours_sender,
             comparison_time: Duration::ZERO,
-            damage: Damage::default(),
+            pending_repairs: PendingRepairs::default(),
             repair_rate: WriteRate::new(REPAIR_INTERVAL, REPAIR_BURST),
             repair_at: None,
             contended_until: None,
@@ -135,7 +135,7 @@ impl BridgeTask {
                     Err(_) => return,
                 },
                 () = or_pending(due.map(sleep_until)) => self.run_pass().await,
-                wake = self.next_wake() => self.on_wake(wake).await,
+                event = self.next_urgent_event() => self.on_urgent_event(event).await,
             }
             self.publish_status();
         }
@@ -167,7 +167,7 @@ impl BridgeTask {
         let watched_matches = if plan.flows.is_empty() {
             None
         } else {
-            Some(damage::covering_matches(plan))
+            Some(pending_repairs::covering_matches(plan))
         };
         self.watches.set_matches(watched_matches);
         self.desired = desired.clone();
@@ -188,7 +188,7 @@ impl BridgeTask {
             let may_write = self.may_write();
             tokio::select! {
                 difference = &mut comparison => break difference?,
-                wake = self.next_wake(), if may_write => self.on_wake(wake).await,
+                event = self.next_urgent_event(), if may_write => self.on_urgent_event(event).await,
             }
             self.publish_status();
         };
@@ -217,9 +217,9 @@ impl BridgeTask {
             .iter()
             .map(|flow| (flow.key(), flow.clone()))
             .collect();
-        self.manager = difference.manager.clone();
-        self.managers.send_modify(|managers| {
-            managers.insert(Arc::clone(&name), self.manager.clone());
+        self.manager_behaviours = difference.manager.clone();
+        self.behaviours_sender.send_modify(|by_bridge| {
+            by_bridge.insert(Arc::clone(&name), self.manager_behaviours.clone());
         });
         self.is_withdrawn = difference.must_withdraw_flows();
         let has_flows = !self.is_withdrawn && !self.wanted_flows.is_empty();
@@ -229,10 +229,10 @@ impl BridgeTask {
         let difference = bridge.write(difference).await?;
         if has_flows && !self.is_installed {
             self.is_installed = true;
-            let is_overlay_mode = !self.desired.alone;
-            if is_overlay_mode {
-                // Rewrite the flows, since a previous agent may have installed them in a different
-                // form or with a timeout.
+            let shares_bridge_with_manager = !self.desired.alone;
+            if shares_bridge_with_manager {
+                // Rewrite the flows, since a previous agent may have encoded them differently
+                // or given them a timeout.
                 self.write_flows(&difference.wanted).await;
             }
         }
@@ -242,8 +242,8 @@ impl BridgeTask {
     /// Reconciles the bridge, records the result and schedules the next pass.
     async fn run_pass(&mut self) {
         if watchdog::is_stalled() {
-            // Mirroring is stalled too, so don't restore flows that expired with the steering lease
-            // yet.
+            // Mirroring is stalled too, and the steering flows may have expired. Wait for the main
+            // loop to recover before restoring them.
             self.next_pass_at = Some(Instant::now() + STALL_POLL);
             return;
         }
@@ -257,7 +257,7 @@ impl BridgeTask {
                 // Stop checking bridges with no plan and no routers. Our flows won't appear there
                 // spontaneously, and dumping br-int costs more than all other bridges combined.
                 let needs_checks = !self.desired.plan.is_empty()
-                    || self.desired.may_be_taken_over()
+                    || self.desired.may_be_steered_by_ovnkube()
                     || changes.stands_down();
                 // Without its flow monitor, a steered bridge is repaired only by comparisons.
                 let is_unwatched = !self.wanted_flows.is_empty() && !self.watches.is_watching();

@@ -11,7 +11,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{BridgeTask, schedule};
 use crate::{
-    agent::{errors::chain, process::watchdog, steering::watches::Event, tasks::or_pending},
+    agent::{
+        errors::format_error_chain, process::watchdog, steering::watches::Event, tasks::or_pending,
+    },
     openflow::{Flow, FlowEvent},
     plan::{COOKIE, LEASE_COOKIE, steering_renewal},
 };
@@ -19,7 +21,8 @@ use crate::{
 /// Minimum delay before the pass that follows a quick repair or service change. Further
 /// changes in this window share one pass.
 const PASS_DELAY: Duration = Duration::from_millis(250);
-/// How long a bridge is reported as contended after a repair is rate-limited.
+/// A bridge is *contended* if another program undoes our changes so often that repairs reach their
+/// rate limit. The status reports that for this long after a repair is delayed.
 const CONTENTION_WINDOW: Duration = Duration::from_secs(2);
 /// How long flow deletion events may keep arriving after the steering lease expires.
 const LEASE_EXPIRY_WINDOW: Duration = Duration::from_secs(2);
@@ -29,37 +32,38 @@ const BUNDLES_PER_RENEWAL: usize = 8;
 const MAX_EVENTS_AT_ONCE: usize = 16_384;
 
 /// An event that is handled without waiting for a pass to finish.
-pub(super) enum Wake {
-    Event(Box<Event>),
-    Repair,
+pub(super) enum UrgentEvent {
+    Monitor(Box<Event>),
+    RepairDue,
     ContentionEnded,
 }
 
 impl BridgeTask {
-    /// Waits until [`Self::on_wake`] is due. Cancel-safe.
-    pub(super) async fn next_wake(&mut self) -> Wake {
+    /// Waits for a monitor event, a deferred repair or the end of contention. Cancel-safe.
+    pub(super) async fn next_urgent_event(&mut self) -> UrgentEvent {
         let sleep_if_set = |time: Option<Instant>| or_pending(time.map(sleep_until));
         tokio::select! {
-            event = self.watches.next() => Wake::Event(Box::new(event)),
-            () = sleep_if_set(self.repair_at) => Wake::Repair,
-            () = sleep_if_set(self.contended_until) => Wake::ContentionEnded,
+            event = self.watches.next() => UrgentEvent::Monitor(Box::new(event)),
+            () = sleep_if_set(self.repair_at) => UrgentEvent::RepairDue,
+            () = sleep_if_set(self.contended_until) => UrgentEvent::ContentionEnded,
         }
     }
 
-    pub(super) async fn on_wake(&mut self, wake: Wake) {
-        match wake {
-            Wake::Event(event) => {
+    pub(super) async fn on_urgent_event(&mut self, event: UrgentEvent) {
+        match event {
+            UrgentEvent::Monitor(event) => {
                 self.record_events(*event).await;
                 self.repair_rate_limited().await;
             }
-            Wake::Repair => self.repair().await,
-            Wake::ContentionEnded => self.contended_until = None,
+            UrgentEvent::RepairDue => self.repair().await,
+            UrgentEvent::ContentionEnded => self.contended_until = None,
         }
     }
 
     /// Returns `true` if it is safe to write flows without comparing first. If the monitor is down,
     /// the bridge may have restarted and ovnkube-node must install its flows before us. If the main
-    /// loop is stalled, mirroring is not running.
+    /// loop is stalled, mirroring is not running, and steering would leave the followers without
+    /// up-to-date rows.
     pub(super) fn may_write(&self) -> bool {
         self.is_installed && self.watches.is_watching() && !watchdog::is_stalled()
     }
@@ -77,23 +81,29 @@ impl BridgeTask {
             Event::Flow(event) => {
                 // If the lease is the first flow to go, it has expired. A program that deletes all
                 // flows would have started with those in table 0.
-                if self.damage.lost.is_empty()
+                if self.pending_repairs.missing_flows.is_empty()
                     && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
                 {
                     self.on_lease_expired();
                 }
-                self.damage.record_flow_event(&self.wanted_flows, &event);
-                self.damage
-                    .check_dependencies(&self.desired.plan, &self.manager, &event);
+                self.pending_repairs
+                    .record_flow_event(&self.wanted_flows, &event);
+                self.pending_repairs.check_for_outdated_plan(
+                    &self.desired.plan,
+                    &self.manager_behaviours,
+                    &event,
+                );
             }
-            Event::Port(event) => self.damage.record_port_event(&self.desired.plan, &event),
+            Event::Port(event) => self
+                .pending_repairs
+                .record_port_event(&self.desired.plan, &event),
             // Events may have been missed.
             Event::Connected => self.schedule_full_rewrite(),
             Event::Ended(error) => {
                 // An exiting ovs-vswitchd reports every flow as deleted; those are not losses.
-                self.damage.losses = 0;
+                self.pending_repairs.loss_count = 0;
                 let bridge = &self.bridge;
-                let error = chain(&error);
+                let error = format_error_chain(&error);
                 if self.status.watched {
                     tracing::warn!(%bridge, %error, "the flow monitor disconnected; reconnecting");
                 } else {
@@ -103,7 +113,7 @@ impl BridgeTask {
         }
     }
 
-    /// Adds `first` and the queued flow and port events to `damage`.
+    /// Adds `first` and the queued flow and port events to `pending_repairs`.
     async fn record_events(&mut self, first: Event) {
         self.record_event(first);
         for _ in 1..MAX_EVENTS_AT_ONCE {
@@ -118,13 +128,13 @@ impl BridgeTask {
             .lease_expiry_window_end
             .is_some_and(|until| Instant::now() < until)
         {
-            self.damage.losses = 0;
+            self.pending_repairs.loss_count = 0;
         }
         // If flows are still missing, `repair` counts the losses.
-        if self.damage.lost.is_empty() {
-            self.status.flows_lost += mem::take(&mut self.damage.losses);
+        if self.pending_repairs.missing_flows.is_empty() {
+            self.status.flows_lost += mem::take(&mut self.pending_repairs.loss_count);
         }
-        if mem::take(&mut self.damage.dependencies_changed) {
+        if mem::take(&mut self.pending_repairs.is_plan_outdated) {
             self.schedule_pass_soon();
         }
     }
@@ -139,9 +149,9 @@ impl BridgeTask {
         self.lease_expiry_window_end = Some(Instant::now() + LEASE_EXPIRY_WINDOW);
     }
 
-    /// Repairs the damage now, or as soon as the rate limit allows.
+    /// Makes the pending repairs now, or as soon as the rate limit allows.
     async fn repair_rate_limited(&mut self) {
-        if self.damage.is_empty() || self.repair_at.is_some() {
+        if self.pending_repairs.is_empty() || self.repair_at.is_some() {
             return;
         }
         let now = Instant::now();
@@ -157,12 +167,12 @@ impl BridgeTask {
     /// Adds the lost flows again, and schedules a pass.
     async fn repair(&mut self) {
         self.repair_at = None;
-        let damage = mem::take(&mut self.damage);
-        if damage.needs_comparison || !self.may_write() {
+        let pending_repairs = mem::take(&mut self.pending_repairs);
+        if pending_repairs.needs_comparison || !self.may_write() {
             self.schedule_pass_by(Instant::now());
         }
-        let lost: Vec<Flow> = damage
-            .lost
+        let lost: Vec<Flow> = pending_repairs
+            .missing_flows
             .keys()
             .filter_map(|key| self.wanted_flows.get(key))
             .cloned()
@@ -178,7 +188,7 @@ impl BridgeTask {
         // On exit, ovs-vswitchd reports every flow as deleted and then disconnects. Don't count
         // those as losses.
         if self.watches.is_watching() {
-            self.status.flows_lost += damage.losses;
+            self.status.flows_lost += pending_repairs.loss_count;
         }
     }
 
@@ -201,7 +211,7 @@ impl BridgeTask {
         }
         .await;
         if let Err(error) = &result {
-            tracing::debug!(bridge = %self.bridge, error = %chain(&**error), "cannot write flows");
+            tracing::debug!(bridge = %self.bridge, error = %format_error_chain(&**error), "cannot write flows");
             self.is_installed = false;
             self.schedule_pass_soon();
         }

@@ -78,6 +78,7 @@ impl<'a> Row<'a> {
     /// order depends on the machine that printed them.
     pub(super) fn has_words(self) -> bool {
         let group = self.rest.split_whitespace().next().unwrap_or_default();
+        // hexdump and od put only one space between the offset and the first word.
         matches!(self.offset.len(), OD_HEX_OFFSET_DIGITS | OD_OFFSET_DIGITS)
             && group.len() > 2
             && !self.rest.starts_with("  ")

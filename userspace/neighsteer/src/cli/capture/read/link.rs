@@ -10,6 +10,12 @@ const LINKTYPE_ETHERNET: i32 = 1;
 const LINKTYPE_LINUX_SLL: i32 = 113;
 const LINKTYPE_LINUX_SLL2: i32 = 276;
 const IPV6_HEADER_BYTES: usize = 40;
+/// The first byte of an IPv4 header that is 20 bytes long.
+const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
+const DONT_FRAGMENT: u8 = 0x40;
+/// The highest packet type that we expect in a cooked header, `PACKET_OUTGOING`.
+const MAX_PACKET_TYPE: u8 = 4;
+const MAC_LEN: u8 = 6;
 
 /// A frame read from a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,13 +76,26 @@ impl Link {
         );
         // SLL2: protocol (2 bytes), reserved (2), interface index (4), hardware type (2),
         // packet type (1) and address length (1).
-        let starts_like_sll2 = matches!(bytes, [0x08 | 0x81 | 0x86 | 0x88, _, 0, 0, 0, ..]);
-        let has_sll2_type_and_length = matches!(bytes.get(10..12), Some([0..=4, 0 | 6]));
+        let starts_with_ethertype = matches!(bytes.first(), Some(0x08 | 0x81 | 0x86 | 0x88));
+        // The reserved bytes and the top byte of the interface index are zero.
+        let starts_like_sll2 = starts_with_ethertype && matches!(bytes.get(2..5), Some([0, 0, 0]));
+        let has_sll2_type_and_length =
+            matches!(bytes.get(10..12), Some([0..=MAX_PACKET_TYPE, 0 | MAC_LEN]));
         match *bytes {
             // A bare ARP header: Ethernet, IPv4, and their address lengths.
             [0, 1, 8, 0, 6, 4, 0, ..] => None,
             // A bare IPv4 header, unfragmented and without options.
-            [0x45, _, _, _, _, _, 0 | 0x40, 0, ..] if !has_ethertype => None,
+            [
+                IPV4_WITHOUT_OPTIONS,
+                _,
+                _,
+                _,
+                _,
+                _,
+                0 | DONT_FRAGMENT,
+                0,
+                ..,
+            ] if !has_ethertype => None,
             // A bare IPv6 header. `high` and `low` are the bytes of its payload length.
             [0x60..=0x6f, _, _, _, high, low, ..]
                 if !has_ethertype && ipv6_length_matches(high, low) =>
@@ -84,9 +103,9 @@ impl Link {
                 None
             }
             // SLL: packet type, hardware type (Ethernet, loopback, none) and address length.
-            [0, 0..=4, 0, 1, 0, 6, ..]
-            | [0, 0..=4, 3, 4, 0, 6, ..]
-            | [0, 0..=4, 0xff, 0xfe, 0, 0, ..] => Some(Self::Sll),
+            [0, 0..=MAX_PACKET_TYPE, 0, 1, 0, MAC_LEN, ..]
+            | [0, 0..=MAX_PACKET_TYPE, 3, 4, 0, MAC_LEN, ..]
+            | [0, 0..=MAX_PACKET_TYPE, 0xff, 0xfe, 0, 0, ..] => Some(Self::Sll),
             _ if starts_like_sll2 && has_sll2_type_and_length => Some(Self::Sll2),
             _ => Some(Self::Ethernet),
         }
@@ -118,7 +137,7 @@ impl Link {
             .get(protocol_at..protocol_at + 2)
             .ok_or(truncated)?;
         let payload = captured.get(payload_at..).ok_or(truncated)?;
-        let address_is_mac = captured.get(address_length_at) == Some(&6);
+        let address_is_mac = captured.get(address_length_at) == Some(&MAC_LEN);
         let source = if address_is_mac {
             mac_at(address_length_at + 1)
         } else {

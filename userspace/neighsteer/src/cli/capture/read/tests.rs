@@ -39,8 +39,8 @@ const INTERFACE_BLOCK: u32 = 1;
 const SIMPLE_PACKET_BLOCK: u32 = 3;
 const ENHANCED_PACKET_BLOCK: u32 = 6;
 
-pub(crate) const LITTLE: Order = Order::Little;
-pub(crate) const BIG: Order = Order::Big;
+pub(crate) const LITTLE_ENDIAN: Order = Order::Little;
+pub(crate) const BIG_ENDIAN: Order = Order::Big;
 
 pub(crate) fn pcap(order: Order, magic: u32, link_type: u32, frames: &[&[u8]]) -> Vec<u8> {
     let mut file = Vec::new();
@@ -81,7 +81,7 @@ pub(crate) fn block(order: Order, kind: u32, body: &[u8]) -> Vec<u8> {
     block
 }
 
-pub(crate) fn section(order: Order) -> Vec<u8> {
+pub(crate) fn section_header(order: Order) -> Vec<u8> {
     // Byte-order magic, version 1.0 and an unspecified section length.
     let mut body = order.encode_u32(0x1a2b_3c4d).to_vec();
     body.extend(order.encode_u16(1));
@@ -98,7 +98,7 @@ pub(crate) fn interface(order: Order, link_type: u16, snapshot_length: u32) -> V
 }
 
 /// Builds an Enhanced Packet Block. `length` is the on-wire length.
-pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) -> Vec<u8> {
+pub(crate) fn enhanced_packet(order: Order, interface: u32, frame: &[u8], length: u32) -> Vec<u8> {
     // The two zeros are the timestamp.
     let words = [interface, 0, 0, frame.len() as u32, length];
     let mut body: Vec<u8> = words
@@ -115,7 +115,7 @@ fn ethernet_interface(order: Order) -> Vec<u8> {
 
 /// Builds a packet block with an untruncated frame on the first interface.
 fn packet_block(order: Order, frame: &[u8]) -> Vec<u8> {
-    enhanced(order, 0, frame, frame.len() as u32)
+    enhanced_packet(order, 0, frame, frame.len() as u32)
 }
 
 /// Reads a whole capture, and returns its frames and all errors.
@@ -167,7 +167,7 @@ const FRAME_TWO: &[u8] = b"and two";
 
 #[test]
 fn reads_pcap_in_either_byte_order_and_precision() {
-    for order in [LITTLE, BIG] {
+    for order in [LITTLE_ENDIAN, BIG_ENDIAN] {
         for magic in [MICROSECOND_MAGIC, NANOSECOND_MAGIC] {
             let file = pcap(order, magic, ETHERNET, &[FRAME_ONE, FRAME_TWO, b""]);
             assert_eq!(read_valid(&file), [FRAME_ONE, FRAME_TWO, b""]);
@@ -178,13 +178,13 @@ fn reads_pcap_in_either_byte_order_and_precision() {
 #[test]
 fn reads_pcapng_with_mixed_byte_order_sections() {
     let file = [
-        section(LITTLE),
-        ethernet_interface(LITTLE),
-        packet_block(LITTLE, FRAME_ONE),
-        block(LITTLE, 0x0bad, b"a block of an unknown type"),
-        section(BIG),
-        ethernet_interface(BIG),
-        packet_block(BIG, FRAME_TWO),
+        section_header(LITTLE_ENDIAN),
+        ethernet_interface(LITTLE_ENDIAN),
+        packet_block(LITTLE_ENDIAN, FRAME_ONE),
+        block(LITTLE_ENDIAN, 0x0bad, b"a block of an unknown type"),
+        section_header(BIG_ENDIAN),
+        ethernet_interface(BIG_ENDIAN),
+        packet_block(BIG_ENDIAN, FRAME_TWO),
     ]
     .concat();
     assert_eq!(read_valid(&file), [FRAME_ONE, FRAME_TWO]);
@@ -195,24 +195,29 @@ fn simple_packet_block_respects_snapshot_length() {
     let snapshot_length = 5;
     let simple = || {
         let length = FRAME_ONE.len() as u32;
-        let body = [LITTLE.encode_u32(length).as_slice(), FRAME_ONE].concat();
-        block(LITTLE, SIMPLE_PACKET_BLOCK, &body)
+        let body = [LITTLE_ENDIAN.encode_u32(length).as_slice(), FRAME_ONE].concat();
+        block(LITTLE_ENDIAN, SIMPLE_PACKET_BLOCK, &body)
     };
     let file = [
-        section(LITTLE),
-        interface(LITTLE, ETHERNET as u16, snapshot_length),
+        section_header(LITTLE_ENDIAN),
+        interface(LITTLE_ENDIAN, ETHERNET as u16, snapshot_length),
         simple(),
     ]
     .concat();
     assert_eq!(read_valid(&file), [&FRAME_ONE[..snapshot_length as usize]]);
-    let file = [section(LITTLE), ethernet_interface(LITTLE), simple()].concat();
+    let file = [
+        section_header(LITTLE_ENDIAN),
+        ethernet_interface(LITTLE_ENDIAN),
+        simple(),
+    ]
+    .concat();
     assert_eq!(read_valid(&file), [FRAME_ONE]);
 }
 
 #[test]
 fn wire_length_is_preserved() {
-    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]);
-    append_record(LITTLE, FRAME_ONE, 1500, &mut file);
+    let mut file = pcap(LITTLE_ENDIAN, MICROSECOND_MAGIC, ETHERNET, &[]);
+    append_record(LITTLE_ENDIAN, FRAME_ONE, 1500, &mut file);
     let mut capture = Capture::new(file.as_slice()).unwrap();
     let frame = capture.next_frame().unwrap().unwrap();
     assert_eq!((&*frame.bytes, frame.length), (FRAME_ONE, 1500));
@@ -303,7 +308,7 @@ fn unknown_format_is_rejected() {
 #[test]
 fn pcap_with_unsupported_link_type_is_rejected() {
     let (_, errors) = read_all(&pcap(
-        LITTLE,
+        LITTLE_ENDIAN,
         MICROSECOND_MAGIC,
         RAW_IP.into(),
         &[FRAME_ONE],
@@ -321,11 +326,16 @@ fn pcap_with_unsupported_link_type_is_rejected() {
 fn unsupported_pcapng_frames_are_reported_and_skipped() {
     let raw_ip_interface = 1;
     let file = [
-        section(LITTLE),
-        ethernet_interface(LITTLE),
-        interface(LITTLE, RAW_IP, NO_SNAPSHOT_LIMIT),
-        enhanced(LITTLE, raw_ip_interface, FRAME_TWO, FRAME_TWO.len() as u32),
-        packet_block(LITTLE, FRAME_ONE),
+        section_header(LITTLE_ENDIAN),
+        ethernet_interface(LITTLE_ENDIAN),
+        interface(LITTLE_ENDIAN, RAW_IP, NO_SNAPSHOT_LIMIT),
+        enhanced_packet(
+            LITTLE_ENDIAN,
+            raw_ip_interface,
+            FRAME_TWO,
+            FRAME_TWO.len() as u32,
+        ),
+        packet_block(LITTLE_ENDIAN, FRAME_ONE),
     ]
     .concat();
     let (frames, errors) = read_all(&file);
@@ -339,7 +349,12 @@ fn unsupported_pcapng_frames_are_reported_and_skipped() {
 #[test]
 fn truncated_file_yields_complete_frames_then_error() {
     // The second record starts at 49: file header (24), record header (16) and `FRAME_ONE` (9).
-    let file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE, FRAME_TWO]);
+    let file = pcap(
+        LITTLE_ENDIAN,
+        MICROSECOND_MAGIC,
+        ETHERNET,
+        &[FRAME_ONE, FRAME_TWO],
+    );
     let (frames, errors) = read_all(&file[..file.len() - 1]);
     assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
@@ -368,10 +383,10 @@ fn truncated_file_yields_complete_frames_then_error() {
     );
 
     let file = [
-        section(BIG),
-        ethernet_interface(BIG),
-        packet_block(BIG, FRAME_ONE),
-        packet_block(BIG, FRAME_TWO),
+        section_header(BIG_ENDIAN),
+        ethernet_interface(BIG_ENDIAN),
+        packet_block(BIG_ENDIAN, FRAME_ONE),
+        packet_block(BIG_ENDIAN, FRAME_TWO),
     ]
     .concat();
     let (frames, errors) = read_all(&file[..file.len() - 4]);
@@ -387,13 +402,17 @@ fn truncated_file_yields_complete_frames_then_error() {
 
 #[test]
 fn corrupt_length_is_rejected_before_reading_body() {
-    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE]);
+    let mut file = pcap(LITTLE_ENDIAN, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE]);
     // The high byte of the captured length, after the 24-byte file header.
     file[24 + 11] = 0x7f;
     let (_, errors) = read_all(&file);
     assert!(errors[0].contains("claims 2130706441 bytes"), "{errors:?}");
 
-    let mut file = [section(LITTLE), ethernet_interface(LITTLE)].concat();
+    let mut file = [
+        section_header(LITTLE_ENDIAN),
+        ethernet_interface(LITTLE_ENDIAN),
+    ]
+    .concat();
     // The length of the block after the 28-byte section header. It must be a multiple of 4.
     file[28 + 4] = 21;
     let (_, errors) = read_all(&file);
@@ -402,7 +421,11 @@ fn corrupt_length_is_rejected_before_reading_body() {
 
 #[test]
 fn frame_on_undeclared_interface_is_rejected() {
-    let file = [section(LITTLE), packet_block(LITTLE, FRAME_ONE)].concat();
+    let file = [
+        section_header(LITTLE_ENDIAN),
+        packet_block(LITTLE_ENDIAN, FRAME_ONE),
+    ]
+    .concat();
     let (_, errors) = read_all(&file);
     assert!(errors[0].contains("an undeclared interface"), "{errors:?}");
 }
@@ -410,11 +433,16 @@ fn frame_on_undeclared_interface_is_rejected() {
 #[test]
 fn single_byte_reads_yield_same_frames() {
     for file in [
-        pcap(BIG, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE, FRAME_TWO]),
+        pcap(
+            BIG_ENDIAN,
+            MICROSECOND_MAGIC,
+            ETHERNET,
+            &[FRAME_ONE, FRAME_TWO],
+        ),
         [
-            section(LITTLE),
-            ethernet_interface(LITTLE),
-            packet_block(LITTLE, FRAME_ONE),
+            section_header(LITTLE_ENDIAN),
+            ethernet_interface(LITTLE_ENDIAN),
+            packet_block(LITTLE_ENDIAN, FRAME_ONE),
         ]
         .concat(),
         b"0a0b\n0c".to_vec(),
@@ -434,16 +462,16 @@ proptest! {
     fn reader_never_panics_on_arbitrary_input(
         start in prop::sample::select(vec![
             Vec::new(),
-            pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]),
-            [section(BIG), ethernet_interface(BIG)].concat(),
-            [section(LITTLE), ethernet_interface(LITTLE), packet_block(LITTLE, FRAME_ONE)].concat(),
+            pcap(LITTLE_ENDIAN, MICROSECOND_MAGIC, ETHERNET, &[]),
+            [section_header(BIG_ENDIAN), ethernet_interface(BIG_ENDIAN)].concat(),
+            [section_header(LITTLE_ENDIAN), ethernet_interface(LITTLE_ENDIAN), packet_block(LITTLE_ENDIAN, FRAME_ONE)].concat(),
         ]),
         // The pcapng block type.
         kind in prop::sample::select(vec![1u32, 2, 3, 4, 5, 6, 10, 0x0bad, 0x0a0d_0d0a]),
         body in prop::collection::vec(any::<u8>(), 0..64),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
-        let mut file = [start, block(LITTLE, kind, &body), body].concat();
+        let mut file = [start, block(LITTLE_ENDIAN, kind, &body), body].concat();
         for (index, byte) in flips {
             let at = index.index(file.len());
             file[at] = byte;
@@ -454,14 +482,14 @@ proptest! {
 
 #[test]
 fn section_with_too_many_interfaces_is_rejected() {
-    let mut file = section(LITTLE);
-    let interface = ethernet_interface(LITTLE);
-    let frame = enhanced(LITTLE, 65_535, FRAME_ONE, FRAME_ONE.len() as u32);
+    let mut file = section_header(LITTLE_ENDIAN);
+    let interface = ethernet_interface(LITTLE_ENDIAN);
+    let frame = enhanced_packet(LITTLE_ENDIAN, 65_535, FRAME_ONE, FRAME_ONE.len() as u32);
     file.extend(interface.repeat(65_536));
     file.extend(&frame);
     assert_eq!(read_valid(&file), [FRAME_ONE]);
     // Each section has its own interfaces.
-    file.extend([section(LITTLE), interface.clone()].concat());
+    file.extend([section_header(LITTLE_ENDIAN), interface.clone()].concat());
     assert_eq!(read_valid(&file).len(), 1);
     file.extend(interface.repeat(65_536));
     let (frames, errors) = read_all(&file);

@@ -5,10 +5,13 @@
 //! exits. An agent started without this flag ignores the request, so the new agent has to wait for
 //! it to exit.
 //!
-//! Both pods share the host's ports, so whichever agent holds the lock answers the probes for both.
-//! If the new agent exits within the initial delay of the chart's readiness probe, Kubernetes keeps
-//! the old pod and halts the rollout. Once the old pod is gone, a failing new pod no longer halts a
-//! DaemonSet rollout that uses `maxSurge`, which is why the new agent takes over so early.
+//! Both pods share the host's ports, so the agent that holds the lock answers the kubelet's health
+//! probes for both.
+//!
+//! The new agent takes over before its pod is ready, so that a broken release fails while the old
+//! pod still exists. If it exits within the initial delay of the chart's readiness probe,
+//! Kubernetes keeps the old pod and halts the rollout. A failure after the old pod is gone would
+//! not halt a DaemonSet rollout that uses `maxSurge`.
 
 use std::{
     env,
@@ -128,8 +131,8 @@ impl Handover {
         let Some(request_file) = &self.request_file else {
             return pending().await;
         };
-        // After this delay we hold the node lock, so the request is no longer needed to stop a
-        // standby agent from taking it.
+        // Our own request keeps a standby agent from taking the node lock. Give this agent time to
+        // acquire that lock, and then withdraw the request.
         sleep(REQUEST_INTERVAL).await;
         let _ = request_file.unlock();
         while !self.is_requested() {

@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Runs the daemon until SIGTERM or SIGINT. SIGHUP restarts it with the current settings, if they
-/// are valid. With `waits_for_lock`, it takes over from a running agent, and hands over to a new
+/// are valid. With `--wait-for-lock`, it takes over from a running agent, and hands over to a new
 /// one.
 pub(super) async fn run(
     config: Config,
@@ -67,7 +67,7 @@ pub(super) async fn run(
                 should_restart.set(true);
                 return;
             };
-            let error = agent::chain(&*error);
+            let error = agent::format_error_chain(&*error);
             tracing::error!(%error, "not reloaded; keeping the previous settings");
         }
     };
@@ -80,9 +80,10 @@ pub(super) async fn run(
     };
 
     watchdog::start().context("cannot start the watchdog's thread")?;
-    // In standby, an agent that has handed over waits to take the node back.
+    // After a handover, this agent stays in standby, ready to resume if the new one exits.
     let should_stand_by = Cell::new(false);
-    // The locked request file, which reserves the node lock across a reload.
+    // An agent requests the node lock by locking a separate file. Holding that file during a reload
+    // reserves the node lock for the restarted process.
     let lock_request = Cell::new(None);
 
     let will_restart = || should_restart.get() && !shutting_down.load(Ordering::SeqCst);

@@ -18,13 +18,15 @@ use super::plural::count;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
-        monitor::resubmits::{TraceCache, measure, measure_frames, trace_node_requests},
+        monitor::resubmits::{
+            TraceCache, count_resubmits, count_sample_resubmits, trace_node_requests,
+        },
     },
     audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::{
-            node_checks::{bridge_faults, controller_fault, read_subject},
+            node_checks::{bridge_faults, controller_fault, read_bridge_state},
             source::{FromArgs, NotTraced, Source},
         },
         output::{Finding, print::Output, terminal::print_to_stderr},
@@ -90,9 +92,9 @@ struct Report {
     untraced_note: Option<String>,
     /// Whether the bridge is steered but no-flood is intentionally left unset on the followers.
     floods_by_design: bool,
-    /// Whether another program steers the bridge and the only findings are service ARP bypass flows
-    /// that stay within the resubmit limit. OVN-Kubernetes keeps these flows when it does the
-    /// steering itself.
+    /// Whether another program steers the bridge and the only findings are that requests for
+    /// service addresses fan out, within the resubmit limit. OVN-Kubernetes keeps the flows for
+    /// these requests (its "ARP bypass") when it does the steering itself.
     has_only_service_fan_out: bool,
 }
 
@@ -111,7 +113,7 @@ enum AnyFinding<'a> {
 impl From<BridgeAudit> for Report {
     fn from(audit: BridgeAudit) -> Self {
         Self {
-            // Without traces or costs of service ARP, the verdict rests on the audit alone.
+            // Base the verdict on the audit alone, without the bridge's state or extra traces.
             verdict: verdict(&audit, None, &[]),
             audit,
             resolver_lease: None,
@@ -189,41 +191,42 @@ impl Report {
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
         "a bundle cannot show whether a finding persisted or the agent was just restoring a flow";
-    let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
+    let data_source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge_filter = args.bridge.as_deref();
-    let mut audits = audit_once(&source, bridge_filter).await?;
+    let mut reports = audit_once(&data_source, bridge_filter).await?;
     for _ in 0..MAX_REPEATS {
-        let is_clean = !has_faults(&audits) && !audits.iter().any(Report::lacks_lease);
-        if is_clean || source.bundle().is_some() {
+        let is_clean = !has_faults(&reports) && !reports.iter().any(Report::lacks_lease);
+        if is_clean || data_source.bundle().is_some() {
             break;
         }
         sleep(SETTLE_TIME).await;
-        let previous = std::mem::replace(&mut audits, audit_once(&source, bridge_filter).await?);
+        let previous =
+            std::mem::replace(&mut reports, audit_once(&data_source, bridge_filter).await?);
         let previous_keys = previous.iter().map(Report::comparison_key);
-        if previous_keys.eq(audits.iter().map(Report::comparison_key)) {
+        if previous_keys.eq(reports.iter().map(Report::comparison_key)) {
             break;
         }
     }
 
-    if let Some(fault) = controller_fault(&source).await {
-        for report in &mut audits {
+    if let Some(fault) = controller_fault(&data_source).await {
+        for report in &mut reports {
             report.node_faults.insert(0, fault.clone());
             report.has_only_service_fan_out = false;
         }
     }
 
     // Fan-out is not a fault if the agent is not meant to prevent it.
-    let is_fan_out_expected = has_faults(&audits)
-        && audits.iter().all(has_only_expected_findings)
-        && is_agent_observing(&source).await;
-    let is_v0_1_0_limitation = has_faults(&audits)
-        && audits.iter().all(has_only_host_arp_fan_out)
-        && is_agent_v0_1_0(&source).await;
+    let is_fan_out_expected = has_faults(&reports)
+        && reports.iter().all(has_only_expected_findings)
+        && is_agent_observing(&data_source).await;
+    let is_v0_1_0_limitation = has_faults(&reports)
+        && reports.iter().all(has_only_host_arp_fan_out)
+        && is_agent_v0_1_0(&data_source).await;
 
-    let json: Vec<_> = audits.iter().map(Report::json).collect();
+    let json: Vec<_> = reports.iter().map(Report::json).collect();
     output.report(&json, |output| {
-        print_verdicts(&audits, output)?;
-        print(&audits, output)?;
+        print_verdicts(&reports, output)?;
+        print(&reports, output)?;
         if is_v0_1_0_limitation {
             writeln!(output)?;
             writeln!(output, "{V0_1_0_NOTE}")?;
@@ -235,17 +238,19 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         Ok(())
     })?;
     let are_faults_expected = is_fan_out_expected || is_v0_1_0_limitation;
-    let has_unexpected_faults = has_faults(&audits) && !are_faults_expected;
-    Ok(Finding::if_any(has_unexpected_faults))
+    let has_unexpected_faults = has_faults(&reports) && !are_faults_expected;
+    Ok(Finding::found_if(has_unexpected_faults))
 }
 
-async fn is_agent_observing(source: &Source) -> bool {
-    let status = source.query_agent::<AgentStatus>(Command::Status).await;
+async fn is_agent_observing(data_source: &Source) -> bool {
+    let status = data_source
+        .query_agent::<AgentStatus>(Command::Status)
+        .await;
     status.is_ok_and(|status| !status.steering_gate)
 }
 
-async fn is_agent_v0_1_0(source: &Source) -> bool {
-    let status = source
+async fn is_agent_v0_1_0(data_source: &Source) -> bool {
+    let status = data_source
         .query_agent::<serde_json::Value>(Command::Status)
         .await;
     status.is_ok_and(|status| {
@@ -288,14 +293,17 @@ fn has_only_host_arp_fan_out(report: &Report) -> bool {
     report.audit.steered && report.findings().iter().all(is_host_arp_fan_out)
 }
 
-fn has_faults(audits: &[Report]) -> bool {
-    audits
+fn has_faults(reports: &[Report]) -> bool {
+    reports
         .iter()
         .any(|report| !report.has_only_service_fan_out && !report.findings().is_empty())
 }
 
-async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Result<Vec<Report>> {
-    let model = source.model().await?;
+async fn audit_once(
+    data_source: &Source,
+    bridge_filter: Option<&str>,
+) -> anyhow::Result<Vec<Report>> {
+    let model = data_source.model().await?;
     let mut skipped_bridges = audit::skipped_bridges(model.topology(), model.rows());
     skipped_bridges.retain(|audit| bridge_filter.is_none_or(|name| *audit.bridge == *name));
     let groups = match select_groups(model.topology(), bridge_filter) {
@@ -303,19 +311,21 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
         Err(_) if !skipped_bridges.is_empty() => Vec::new(),
         result => result?,
     };
-    let mut control = source.control().await?;
+    let mut switch = data_source.control().await?;
     let gates = steering_gates()?;
-    let meters = source.meters().await;
-    let status: AgentStatus = source
+    let meters = data_source.meters().await;
+    let status: AgentStatus = data_source
         .query_agent(Command::Status)
         .await
         .unwrap_or_default();
-    let mut audits = Vec::with_capacity(groups.len());
+    let mut reports = Vec::with_capacity(groups.len());
     for group in groups {
-        let observed = control.observe(group, &model).await?;
-        let mut control = TraceCache::new(&mut control);
+        let installed = switch.observe(group, &model).await?;
+        let mut tracer = TraceCache::new(&mut switch);
         // Trace sample frames to count their resubmits.
-        let lookups = match measure(group, &observed.names, &mut control).await {
+        let resubmit_counts = match count_sample_resubmits(group, &installed.names, &mut tracer)
+            .await
+        {
             Err(error) if error.is::<NotTraced>() => {
                 let bridge = &group.bridge;
                 print_to_stderr(&format!(
@@ -327,24 +337,24 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             result => result?,
         };
 
-        // Audit against the complete plan. The same rules apply when ovnkube-node is present; it
-        // just installs everything except the steering flows.
+        // Compare the bridge with the plan for all ARP and NDP flows, including those that
+        // ovnkube-node normally installs.
         let complete_plan = plan(group, gates, Install::Complete);
-        let mut audit = audit::audit(group, &complete_plan, &observed, lookups);
+        let mut audit = audit::audit(group, &complete_plan, &installed, resubmit_counts);
         let mut has_only_service_fan_out = false;
-        let mut bypass_costs = Vec::new();
-        if is_steered_by_others(&observed.flows) {
+        let mut service_request_costs = Vec::new();
+        if is_steered_by_others(&installed.flows) {
             // Check the rows mirrored by the other program. Our own rows are covered by
             // `neighsteer bindings`.
             let members = GroupMembers::for_group(group, Arc::default());
-            let rows = source.binding_rows(&model, [&members]).await?;
+            let rows = data_source.binding_rows(&model, [&members]).await?;
             let ports = group
                 .followers
                 .iter()
                 .map(|follower| &follower.external_port);
-            let static_rows = source.static_rows(&model, ports).await?;
+            let static_rows = data_source.static_rows(&model, ports).await?;
             let rows: Vec<_> = rows.iter().collect();
-            let now = source.now();
+            let now = data_source.now();
             let row_findings = audit::check_mirrored_rows(group, &rows, &static_rows, now);
             audit.findings.extend(row_findings);
 
@@ -352,14 +362,14 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             // exceeds the resubmit limit.
             let service_requests = audit::bypass_probes(group, &audit.findings);
             let measured =
-                measure_frames(group, &observed.names, service_requests, &mut control).await;
-            bypass_costs = match measured {
+                count_resubmits(group, &installed.names, service_requests, &mut tracer).await;
+            service_request_costs = match measured {
                 Err(error) if error.is::<NotTraced>() => Vec::new(),
                 result => result?,
             };
-            has_only_service_fan_out =
-                !bypass_costs.is_empty() && !bypass_costs.iter().any(|cost| cost.over_limit);
-            for cost in bypass_costs.iter().filter(|cost| cost.over_limit) {
+            has_only_service_fan_out = !service_request_costs.is_empty()
+                && !service_request_costs.iter().any(|cost| cost.over_limit);
+            for cost in service_request_costs.iter().filter(|cost| cost.over_limit) {
                 audit.findings.push(audit::Finding::LookupLimit {
                     frame: cost.frame,
                     lookups: cost.lookups,
@@ -368,15 +378,20 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
         }
 
         // Check the port flags, and trace probe frames through the bridge.
-        let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
-        let mut subject = read_subject(source, group, model.rows()).await;
+        let no_flood = FollowerNoFlood::find(group, &installed.flows, &installed.ports);
+        let mut bridge_state = read_bridge_state(data_source, group, model.rows()).await;
         // The verdict also uses OVN's meter settings and what the running agent has observed.
-        subject.setup = meters.setup_for_bridge(group);
-        subject.observed = status.observed(&group.bridge);
-        let (mut traces, mut node_faults) =
-            bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
+        bridge_state.setup = meters.setup_for_bridge(group);
+        bridge_state.observed = status.observed(&group.bridge);
+        let (mut traces, mut node_faults) = bridge_faults(
+            &bridge_state,
+            &installed.flows,
+            no_flood.as_ref(),
+            &mut tracer,
+        )
+        .await?;
         // Bundles from older releases don't contain these traces.
-        if let Err(error) = trace_node_requests(&subject, &mut traces, &mut control).await
+        if let Err(error) = trace_node_requests(&bridge_state, &mut traces, &mut tracer).await
             && !error.is::<NotTraced>()
         {
             return Err(error);
@@ -388,11 +403,16 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
         }
 
         let is_flooded = |cost: &audit::Lookups| cost.frame.is_multicast() && cost.routers > 1;
-        let floods_by_design =
-            audit.steered && audit::needs_floods(&observed) && audit.lookups.iter().any(is_flooded);
-        let resolver_lease = audit::resolver_lease(&observed);
-        audits.push(Report {
-            verdict: verdict(&audit, Some((&subject, &traces)), &bypass_costs),
+        let floods_by_design = audit.steered
+            && audit::needs_floods(&installed)
+            && audit.lookups.iter().any(is_flooded);
+        let resolver_lease = audit::resolver_lease(&installed);
+        reports.push(Report {
+            verdict: verdict(
+                &audit,
+                Some((&bridge_state, &traces)),
+                &service_request_costs,
+            ),
             audit,
             resolver_lease,
             no_flood,
@@ -402,8 +422,8 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             floods_by_design,
         });
     }
-    audits.extend(skipped_bridges.into_iter().map(Report::from));
-    Ok(audits)
+    reports.extend(skipped_bridges.into_iter().map(Report::from));
+    Ok(reports)
 }
 
 /// Returns the feature gates of a steered node, which the audit compares against.
@@ -443,8 +463,8 @@ fn is_ovnkube_flow(flow: &Flow) -> bool {
     flow.cookie == MANAGER_COOKIE || [0, BYPASS_PRIORITY].contains(&flow.priority)
 }
 
-fn print_verdicts(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
-    for Report { audit, verdict, .. } in audits {
+fn print_verdicts(reports: &[Report], output: &mut Output<'_>) -> io::Result<()> {
+    for Report { audit, verdict, .. } in reports {
         if let Some(need) = &verdict.need {
             writeln!(output, "verdict: {} {}", audit.bridge, need.summary)?;
             output.lines("  ", need.reasons.iter())?;
@@ -453,8 +473,8 @@ fn print_verdicts(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> 
     writeln!(output)
 }
 
-fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
-    for (position, report) in audits.iter().enumerate() {
+fn print(reports: &[Report], output: &mut Output<'_>) -> io::Result<()> {
+    for (position, report) in reports.iter().enumerate() {
         let audit = &report.audit;
         if position > 0 {
             writeln!(output)?;

@@ -10,12 +10,14 @@ use crate::{
     plan::COOKIE,
 };
 
-/// A traced `frame` that took `lookups` resubmits and reached `routers` gateway routers.
-fn lookups(frame: TrafficKind, lookups: usize, routers: usize) -> Lookups {
+const NO_TRACES: Vec<Lookups> = Vec::new();
+
+/// A traced `frame` that took this many resubmits and reached this many gateway routers.
+fn traced_frame(frame: TrafficKind, resubmits: usize, routers: usize) -> Lookups {
     Lookups {
         frame,
-        lookups,
-        over_limit: lookups > RESUBMIT_LIMIT,
+        lookups: resubmits,
+        over_limit: resubmits > RESUBMIT_LIMIT,
         routers,
         source: true,
     }
@@ -49,15 +51,15 @@ fn audits() -> Vec<Report> {
             },
         ],
         lookups: vec![
-            lookups(TrafficKind::UnicastArp, 4_097, 81),
-            lookups(TrafficKind::MulticastNa, 3_051, 61),
+            traced_frame(TrafficKind::UnicastArp, 4_097, 81),
+            traced_frame(TrafficKind::MulticastNa, 3_051, 61),
         ],
     };
     let steered = BridgeAudit {
         bridge: "br-up".into(),
         steered: true,
         findings: Vec::new(),
-        lookups: vec![lookups(TrafficKind::UnicastArp, 51, 1)],
+        lookups: vec![traced_frame(TrafficKind::UnicastArp, 51, 1)],
     };
     vec![unsteered.into(), steered.into()]
 }
@@ -67,22 +69,20 @@ fn findings_and_lookups_are_shown_bridge_by_bridge() {
     insta::assert_snapshot!(printed(|output| print(&audits(), output)));
 }
 
-/// In JSON, each finding is tagged with the name of its kind.
 #[test]
-fn json_tells_findings_apart_by_name() {
+fn json_tags_each_finding_with_its_kind() {
     let audits = audits();
     let json: Vec<_> = audits.iter().map(Report::json).collect();
     insta::assert_snapshot!(serde_json::to_string_pretty(&json).unwrap());
 }
 
-/// The audit of each recorded node matches its snapshot.
 #[test]
-fn recorded_nodes_are_audited_as_it_was_reviewed() {
+fn audits_of_recorded_nodes_match_snapshots() {
     for (name, node) in Recorded::ALL {
         let topology = node.topology();
         let audits = topology.groups.iter().map(|group| {
             let plan = plan(group, steering_gates().unwrap(), Install::Complete);
-            audit::audit(group, &plan, &node.observed(&plan), Vec::new())
+            audit::audit(group, &plan, &node.observed(&plan), NO_TRACES)
         });
         let skipped_bridges = skipped_bridges(&topology, &node.rows());
         let audits: Vec<_> = audits.chain(skipped_bridges).map(Report::from).collect();
@@ -94,7 +94,7 @@ fn recorded_nodes_are_audited_as_it_was_reviewed() {
 /// The priority of OVN-Kubernetes' flows for incoming IP traffic.
 const IP_FLOW_PRIORITY: u16 = 50;
 
-const RECORDED: [Recorded; 6] = [
+const SAMPLE_NODES: [Recorded; 6] = [
     Recorded::WITHOUT_AGENT,
     Recorded::STEERED,
     Recorded::EGRESS_IP,
@@ -105,10 +105,10 @@ const RECORDED: [Recorded; 6] = [
 
 #[test]
 fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
-    for node in RECORDED {
+    for node in SAMPLE_NODES {
         for group in &node.topology().groups {
             let plan = plan(group, steering_gates().unwrap(), Install::Complete);
-            let findings = audit::audit(group, &plan, &node.observed(&plan), Vec::new()).findings;
+            let findings = audit::audit(group, &plan, &node.observed(&plan), NO_TRACES).findings;
             let fan_outs: Vec<&FanOut> = findings
                 .iter()
                 .filter_map(|finding| match finding {
@@ -150,7 +150,7 @@ fn flows_from_older_releases_need_no_lease() {
 #[test]
 fn applying_plan_clears_findings_on_recorded_nodes() {
     let mut service_address_counts = Vec::new();
-    for node in RECORDED {
+    for node in SAMPLE_NODES {
         for group in &node.topology().groups {
             let gates = steering_gates().unwrap();
             let complete = plan(group, gates, Install::Complete);
@@ -158,13 +158,13 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             observed
                 .flows
                 .retain(|installed| installed.flow.cookie != COOKIE);
-            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            let findings = audit::audit(group, &complete, &observed, NO_TRACES).findings;
             let is_expected = |finding: &AuditFinding| {
                 matches!(finding, AuditFinding::NotSteered | AuditFinding::FanOut(_))
             };
             assert!(findings.iter().all(is_expected), "{findings:?}");
-            // On an Uplink bridge, the recorded port flags were set by the agent and depend on its
-            // flows.
+            // On an Uplink bridge, the agent had set no-flood on the followers. With its flows
+            // removed above, those flags are a fault.
             let no_flood_fault = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
             let is_default_network = group.source.network.is_none();
             assert_eq!(
@@ -174,30 +174,30 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             );
 
             // Installing the overlay plan clears all findings.
-            let manager = crate::plan::ManagerSigns::from_flows(&observed.flows);
-            let overlay = plan(group, gates, Install::Overlay).adapted_to(&manager);
+            let manager_behaviours = crate::plan::ManagerBehaviours::from_flows(&observed.flows);
+            let overlay = plan(group, gates, Install::Overlay).adapted_to(&manager_behaviours);
             let services = overlay.service_flows(&observed.flows);
             service_address_counts.push(services.addresses);
-            let ours = services.appended_to(&overlay.flows).into_iter();
-            observed.flows.extend(ours.map(|flow| InstalledFlow {
+            let agent_flows = services.appended_to(&overlay.flows).into_iter();
+            observed.flows.extend(agent_flows.map(|flow| InstalledFlow {
                 flow,
                 packets: 0,
                 bytes: 0,
             }));
-            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            let findings = audit::audit(group, &complete, &observed, NO_TRACES).findings;
             assert_eq!(findings, []);
 
             // Delete the service flows (priority 110), leaving our matching flows orphaned.
             observed
                 .flows
                 .retain(|installed| installed.flow.priority != BYPASS_PRIORITY);
-            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            let findings = audit::audit(group, &complete, &observed, NO_TRACES).findings;
             let stray = findings
                 .iter()
                 .filter(|finding| matches!(finding, AuditFinding::StrayFlow { .. }));
             assert_eq!(stray.count(), services.flows.len());
         }
     }
-    // One count per bridge, in the order of `RECORDED`.
+    // One count per bridge, in the order of `SAMPLE_NODES`.
     assert_eq!(service_address_counts, [0, 2, 0, 6, 6, 6, 6]);
 }

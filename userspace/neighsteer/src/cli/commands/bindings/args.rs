@@ -15,7 +15,7 @@ Examples:
       exit code 1 if a follower's row is missing, stale or wrong for 4 s
   neighsteer bindings --watch
       one line per change, until Ctrl-C, such as
-      2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 3 followers 3 right
+      2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; followers: 3, rows: 3 right
   neighsteer bindings --watch --output json | jq --unbuffered 'select(.event == \"moved\")'")]
 pub struct BindingsArgs {
     /// Only this bridge [default: every bridge that gateway routers share]

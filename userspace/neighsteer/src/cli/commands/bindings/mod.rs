@@ -2,8 +2,7 @@
 //! `MAC_Binding` rows as the source.
 //!
 //! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
-//! are mirrored to the other routers, the *followers*. The `Source` type is unrelated: it is where
-//! the command reads its data, either the live node or a support bundle.
+//! are mirrored to the other routers, the *followers*.
 
 mod args;
 mod not_mirrored;
@@ -33,7 +32,7 @@ use super::audit::select_groups;
 use crate::{
     agent::api::{agent_status::AgentStatus, answers::Neighbor, socket::Command},
     cli::{
-        client::{node_checks::controller_fault, source::Source},
+        client::{node_checks::controller_fault, source::Source as DataSource},
         output::{Finding, print::Output},
     },
     mirror::{BindingRow, GroupMembers, RowState},
@@ -69,36 +68,37 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     if args.watch {
         return watch_loop::run(args, output).await;
     }
+    // With `--from`, this is printed after the time at which the bundle was recorded.
     let caveat = "ages are relative to that time, and a bundle cannot show what has changed since";
-    let mut source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
+    let mut data = DataSource::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
 
-    let mut reports = read_reports(&source, bridge, node_addresses).await?;
-    let is_unmirrored = is_mirroring_off(&source, &reports).await;
+    let mut reports = read_reports(&data, bridge, node_addresses).await?;
+    let is_unmirrored = is_mirroring_off(&data, &reports).await;
     let mut persistent_faults = faulty_rows(&reports, is_unmirrored);
 
     // A difference may be a write in flight, so reread and keep only those that persist.
     // A bundle cannot be reread, but may hold a second, later snapshot of the rows.
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
     while !persistent_faults.is_empty() {
-        if source.bundle().is_none() && Instant::now() < deadline {
+        if data.bundle().is_none() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         } else {
-            let has_later_snapshot = source.use_later_bindings();
+            let has_later_snapshot = data.use_later_bindings();
             if !has_later_snapshot {
                 break;
             }
         }
-        reports = read_reports(&source, bridge, node_addresses).await?;
+        reports = read_reports(&data, bridge, node_addresses).await?;
         let still_differing = differences(&reports);
         persistent_faults.retain(|row| still_differing.contains(row));
     }
 
-    let valid_rows = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
+    let valid_rows = rows_with_valid_other_mac(&data, &reports, is_unmirrored).await;
     persistent_faults.retain(|fault| !valid_rows.contains(fault));
     let has_faults = !persistent_faults.is_empty();
-    let controller_problem = controller_fault(&source).await;
+    let controller_problem = controller_fault(&data).await;
     output.report(&reports, |output| {
         table::print(&reports, args.all, output)?;
         if let Some(fault) = &controller_problem {
@@ -117,24 +117,29 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         if is_unmirrored {
             writeln!(
                 output,
-                "the agent only observes, so nothing mirrors: missing and stale rows are expected"
+                "the agent only observes, so mirroring is off; missing and stale rows \
+                 are expected"
             )
         } else {
             writeln!(
                 output,
-                "the rows that differ are in flight: every earlier difference was resolved"
+                "these differences are updates in progress; all earlier ones have been resolved"
             )
         }
     })?;
-    Ok(Finding::if_any(has_faults))
+    Ok(Finding::found_if(has_faults))
 }
 
 /// Whether any follower row differs from the source, in which case `bindings` would reread the
 /// rows. When mirroring is off, only wrong MACs are considered. Returns `false` if the rows cannot
 /// be read.
-pub(super) async fn has_differences(source: &Source) -> bool {
-    let reports = read_reports(source, None, &[]).await.unwrap_or_default();
-    let is_unmirrored = is_mirroring_off(source, &reports).await;
+pub(super) async fn has_differences(data: &DataSource) -> bool {
+    let all_bridges = None;
+    let node_addresses = [];
+    let reports = read_reports(data, all_bridges, &node_addresses)
+        .await
+        .unwrap_or_default();
+    let is_unmirrored = is_mirroring_off(data, &reports).await;
     !faulty_rows(&reports, is_unmirrored).is_empty()
 }
 
@@ -149,10 +154,10 @@ fn faulty_rows(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<Diff
 }
 
 /// Finds follower rows whose MAC differs from the source's but is still valid, for example because
-/// several hosts load-balance one address. With mirroring, all followers use the same MAC: after a
-/// stray frame, they keep the old MAC that still responds.
+/// several hosts load-balance one address. A MAC is valid if the shared lookup uses it. When
+/// mirroring is off, it is also valid if both it and the source's MAC are current for the address.
 async fn rows_with_valid_other_mac(
-    source: &Source,
+    data: &DataSource,
     reports: &[BindingsReport],
     is_unmirrored: bool,
 ) -> BTreeSet<DifferingRow> {
@@ -160,9 +165,7 @@ async fn rows_with_valid_other_mac(
     if reports.iter().all(|report| report.total.wrong == 0) {
         return valid_rows;
     }
-    let entries = source
-        .query_agent::<Vec<Neighbor>>(Command::Neighbours)
-        .await;
+    let entries = data.query_agent::<Vec<Neighbor>>(Command::Neighbours).await;
     let entries = entries.unwrap_or_default();
     for report in reports {
         let mut valid_bindings = BTreeSet::new();
@@ -207,14 +210,14 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
 
 /// Whether mirroring is off, meaning that the agent is only observing and no bridge has steering
 /// flows. Returns `false` if the agent or a bridge is unreachable.
-async fn is_mirroring_off(source: &Source, reports: &[BindingsReport]) -> bool {
-    let status = source.query_agent::<AgentStatus>(Command::Status).await;
+async fn is_mirroring_off(data: &DataSource, reports: &[BindingsReport]) -> bool {
+    let status = data.query_agent::<AgentStatus>(Command::Status).await;
     let is_only_observing = status.is_ok_and(|status| !status.steering_gate);
     if !is_only_observing {
         return false;
     }
     for report in reports {
-        let Ok(flows) = source.flows(&report.bridge).await else {
+        let Ok(flows) = data.flows(&report.bridge).await else {
             return false;
         };
         if flows.iter().any(|installed| is_steering(&installed.flow)) {
@@ -225,18 +228,15 @@ async fn is_mirroring_off(source: &Source, reports: &[BindingsReport]) -> bool {
 }
 
 async fn read_reports(
-    source: &Source,
+    data: &DataSource,
     bridge: Option<&str>,
     node_addresses: &[IpAddr],
 ) -> anyhow::Result<Vec<BindingsReport>> {
-    let model = source.model().await?;
+    let model = data.model().await?;
     let groups = select_groups(model.topology(), bridge)?;
     let exclusions = MirrorExclusions::new(
-        source.query_agent(Command::Nodes).await.unwrap_or_default(),
-        source
-            .query_agent(Command::Status)
-            .await
-            .unwrap_or_default(),
+        data.query_agent(Command::Nodes).await.unwrap_or_default(),
+        data.query_agent(Command::Status).await.unwrap_or_default(),
     );
     // Read the other bridges too. We need their source rows to spot bindings that a router learned
     // there.
@@ -246,11 +246,11 @@ async fn read_reports(
         .iter()
         .map(|group| (&*group.bridge, exclusions.members(group, node_addresses)))
         .collect();
-    let rows = source
+    let rows = data
         .binding_rows(&model, members_by_bridge.values())
         .await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
-    let now = source.now();
+    let now = data.now();
     let reports = groups.into_iter().filter_map(|group| {
         let bridge = &*group.bridge;
         let other_sources: Vec<_> = members_by_bridge
@@ -258,8 +258,9 @@ async fn read_reports(
             .filter(|(other, _)| **other != bridge)
             .filter_map(|(other, members)| Some((*other, members.source.as_ref()?)))
             .collect();
-        let is_default = group.source.network.is_none();
-        let others = OtherSources::new(&other_sources, &rows).with_default_router(is_default);
+        let is_default_network = group.source.network.is_none();
+        let others =
+            OtherSources::new(&other_sources, &rows).with_default_router(is_default_network);
         let members = members_by_bridge.get(bridge)?;
         let mut report = report(
             bridge,
@@ -271,13 +272,21 @@ async fn read_reports(
         );
         report.over_limit = exclusions.neighbours_over_limit(bridge);
         if exclusions.shared_lookup_bridges.contains(bridge) {
-            let by_neighbour = report.bindings.iter_mut().map(|row| &mut row.followers);
-            let by_follower = report.followers.iter_mut().map(|router| &mut router.rows);
-            for counts in by_neighbour.chain(by_follower).chain([&mut report.total]) {
-                counts.count_as_shared();
-            }
+            count_absent_rows_as_shared(&mut report);
         }
         Some(report)
     });
     Ok(reports.collect())
+}
+
+/// Adjusts all counts for a bridge with an active shared lookup, where a follower without a row
+/// uses the source's row instead.
+fn count_absent_rows_as_shared(report: &mut BindingsReport) {
+    for binding in &mut report.bindings {
+        binding.followers.count_as_shared();
+    }
+    for follower in &mut report.followers {
+        follower.rows.count_as_shared();
+    }
+    report.total.count_as_shared();
 }

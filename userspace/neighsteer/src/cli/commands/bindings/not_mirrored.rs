@@ -64,18 +64,19 @@ impl MirrorExclusions {
     /// the addresses passed to `--node-address`.
     pub(super) fn members(&self, group: &BridgeGroup, extra_exclusions: &[IpAddr]) -> GroupMembers {
         let mut node_ips = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
-        node_ips.not_mirrored.extend(extra_exclusions);
+        let mut unmirrored_ips = std::mem::take(&mut node_ips.not_mirrored);
+        unmirrored_ips.extend(extra_exclusions);
         let mirror = self.mirrors.get(&*group.bridge);
         GroupMembers {
-            // Node IPs whose static bindings await confirmation. Not copied to all followers yet.
-            nodes: Arc::new(node_ips.asked),
+            nodes: Arc::new(node_ips.into_unconfirmed_static_ips()),
             recipients: mirror.map(|mirror| mirror.recipients).unwrap_or_default(),
-            ..GroupMembers::for_group(group, Arc::new(node_ips.not_mirrored))
+            ..GroupMembers::for_group(group, Arc::new(unmirrored_ips))
         }
     }
 
     /// Returns the settings for evaluating a bridge's rows. While refreshes are queued behind the
-    /// agent's rate limit, a row is only considered stale after the maximum cooldown.
+    /// agent's rate limit, a row is only considered stale once it reaches the highest age to which
+    /// a refresh can be postponed: three quarters of the age threshold.
     pub(super) fn settings(&self, bridge: &str) -> mirror::Settings {
         let is_refreshing = self
             .mirrors

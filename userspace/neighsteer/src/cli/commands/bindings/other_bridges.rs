@@ -79,8 +79,11 @@ impl<'a> OtherSources<'a> {
         if self.is_default_router {
             return None;
         }
-        let is_copy =
-            |delay_ms| delay_ms < -MAX_COPY_DELAY_MS || (0..=MAX_COPY_DELAY_MS).contains(&delay_ms);
+        let is_copy = |newer_by_ms: i64| {
+            let is_fresh_copy = (0..=MAX_COPY_DELAY_MS).contains(&newer_by_ms);
+            let original_was_refreshed = newer_by_ms < -MAX_COPY_DELAY_MS;
+            is_fresh_copy || original_was_refreshed
+        };
         self.newest_matching_bridge(row, is_copy)
     }
 

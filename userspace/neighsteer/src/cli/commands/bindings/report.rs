@@ -87,7 +87,7 @@ pub(super) struct SourceBinding {
     pub(super) mac: Option<Mac>,
     /// The time since the row was last refreshed, in ms; `None` if the row has no timestamp.
     pub(super) age_ms: Option<i64>,
-    /// Whether `ip` is a node address. These are not mirrored from the source.
+    /// Whether `ip` is a node address. The source's rows for node addresses are not mirrored.
     pub(super) node: bool,
     /// Always `source`. Earlier releases also had `node`.
     pub(super) origin: &'static str,
@@ -159,10 +159,12 @@ pub struct BindingsReport {
 
 /// Compares each follower's rows against the source. Rows for unrelated ports are ignored.
 ///
-/// A row is attributed to another bridge if the source there has an equally recent or newer row
-/// with the same address and MAC, and the local source did not learn the binding itself (its row is
-/// absent or older). When two rows are within 5 s of each other, the later one is taken to be the
-/// copy, since copies are timestamped when written.
+/// A router keeps its rows when it moves to this bridge from another one. A row is reported as
+/// learned on the other bridge if all of the following are true:
+///
+/// * The other bridge's source has a row with the same address and MAC.
+/// * The timestamps suggest that the row here is a copy of that row (see `OtherSources`).
+/// * This bridge's source did not learn the address here.
 ///
 /// Rows for node IPs are never treated as copies. They are not mirrored, and routers on every
 /// bridge learn this node's addresses from OVN's announcements.

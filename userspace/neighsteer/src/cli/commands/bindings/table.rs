@@ -44,7 +44,8 @@ fn print_bridge(
     };
     writeln!(
         output,
-        "bridge {bridge}: bindings of {source}: {}, followers: {}, their rows: {}{elsewhere}",
+        "bridge {bridge}: source: {source}, bindings: {}, followers: {}, \
+         follower rows: {}{elsewhere}",
         report.bindings.len(),
         report.followers.len(),
         format_counts(report.total),
@@ -57,8 +58,12 @@ fn print_bridge(
              resolve them on demand (--mirror-neighbours)"
         )?;
     }
+    print_neighbours(report, output)?;
+    print_followers(report, list_all, output)
+}
 
-    // One line per neighbour.
+/// Prints one line for each neighbour that the source has a binding for.
+fn print_neighbours(report: &BindingsReport, output: &mut Output<'_>) -> io::Result<()> {
     if !report.bindings.is_empty() {
         writeln!(output)?;
         let rows = report.bindings.iter().map(|binding| {
@@ -76,8 +81,16 @@ fn print_bridge(
         let numeric_columns = 2..8;
         output.table(header, rows, numeric_columns)?;
     }
+    Ok(())
+}
 
-    // One line per follower that needs attention.
+/// Prints one line for each follower that needs attention, or for all of them if `list_all` is set.
+/// The `own` column counts the rows that the follower has but the source does not.
+fn print_followers(
+    report: &BindingsReport,
+    list_all: bool,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     let is_healthy = |follower: &FollowerBindings| {
         follower.rows.is_in_sync() && follower.learned_elsewhere.is_empty()
     };
@@ -128,8 +141,8 @@ pub(super) fn format_counts(counts: RowCounts) -> String {
         (counts.stale, "stale"),
         (counts.missing, "missing"),
         (counts.wrong, "wrong"),
-        (counts.other_datapath, "of former routers"),
-        (counts.expiring, "expiring with the source's"),
+        (counts.other_datapath, "left by deleted routers"),
+        (counts.expiring, "expiring with the source's row"),
         (counts.not_requested, "not requested"),
     ] {
         if count > 0 {
@@ -159,36 +172,40 @@ fn describe_differences(follower: &FollowerBindings) -> String {
     let states = [
         (RowState::Missing, "missing"),
         (RowState::Wrong, "wrong"),
-        (RowState::OtherDatapath, "of a former router"),
+        (RowState::OtherDatapath, "left by a deleted router"),
         (RowState::Stale, "stale"),
     ];
-    // Each section is a heading and its rows.
-    let mut sections: Vec<(String, Vec<String>)> = Vec::new();
-    for (state, name) in states {
-        let differences = follower
+    let mut sections = Vec::new();
+    for (state, heading) in states {
+        let rows: Vec<String> = follower
             .differences
             .iter()
             .filter(|row| row.state == state)
-            .map(describe_row);
-        sections.push((name.to_owned(), differences.collect()));
+            .map(describe_row)
+            .collect();
+        if !rows.is_empty() {
+            sections.push(format!("{heading}: {}", abbreviated_list(&rows)));
+        }
     }
     let mut by_bridge: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for row in &follower.learned_elsewhere {
         let ips = by_bridge.entry(&row.bridge).or_default();
         ips.push(row.ip.to_string());
     }
-    let by_bridge = by_bridge.into_iter();
-    sections.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
-    let descriptions = sections
-        .iter()
-        .filter(|(_, rows)| !rows.is_empty())
-        .map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
-            Some((listed, rest)) if !rest.is_empty() => {
-                format!("{kind}: {} and {} more", listed.join(", "), rest.len())
-            }
-            _ => format!("{kind}: {}", rows.join(", ")),
-        });
-    descriptions.collect::<Vec<_>>().join("; ")
+    for (bridge, ips) in by_bridge {
+        sections.push(format!("learned on {bridge}: {}", abbreviated_list(&ips)));
+    }
+    sections.join("; ")
+}
+
+/// Lists the first few items and counts the rest, as in `a, b, c and 2 more`.
+fn abbreviated_list(items: &[String]) -> String {
+    match items.split_at_checked(MAX_LISTED) {
+        Some((listed, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", listed.join(", "), rest.len())
+        }
+        _ => items.join(", "),
+    }
 }
 
 fn describe_row(difference: &Difference) -> String {

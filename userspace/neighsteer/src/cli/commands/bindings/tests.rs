@@ -64,12 +64,13 @@ fn row((port, datapath): Router, ip: &str, mac: &str, age_ms: i64) -> BindingRow
 /// Blue is fully in sync. Green has one stale, one wrong and one missing row. Red has no rows.
 fn rows() -> Vec<BindingRow> {
     let gateway = "02:42:ac:12:00:01";
+    let invalid_mac = "none";
     let mut rows = vec![
         row(SOURCE, "172.18.0.1", gateway, 10_000),
         row(SOURCE, "172.18.0.4", "02:42:ac:12:00:04", 5_000),
         row(SOURCE, "fc00::1", gateway, 20_000),
         row(SOURCE, "fe80::1", gateway, 30_000),
-        row(SOURCE, "172.18.0.9", "none", 40_000),
+        row(SOURCE, "172.18.0.9", invalid_mac, 40_000),
         row(GREEN, "172.18.0.1", gateway, 200_000),
         row(GREEN, "fc00::1", "02:42:ac:12:00:99", 1),
         row(GREEN, "172.18.0.77", gateway, 2),
@@ -86,7 +87,8 @@ fn rows() -> Vec<BindingRow> {
 }
 
 fn build_report(members: &GroupMembers) -> BindingsReport {
-    report_for_rows(members, &rows(), &[])
+    let other_sources = &[];
+    report_for_rows(members, &rows(), other_sources)
 }
 
 fn report_for_rows(
@@ -148,17 +150,15 @@ fn report_lists_differences_per_follower() {
     );
 }
 
-/// The table lists the followers that have missing, stale or wrong rows.
 #[test]
-fn the_table_names_followers_that_need_something() {
+fn table_lists_out_of_sync_followers() {
     let (text, is_in_sync) = printed(build_report(&members()));
     insta::assert_snapshot!(text);
     assert!(!is_in_sync);
 }
 
-/// Followers that are in sync are listed only with `--all`.
 #[test]
-fn a_settled_group_needs_no_list_of_followers() {
+fn in_sync_followers_are_hidden_by_default() {
     let mut members = members();
     members.followers.truncate(1);
     let (text, is_in_sync) = printed(build_report(&members));
@@ -195,9 +195,16 @@ fn report_serialises_to_json() {
 
 const GATEWAY_MAC: &str = "02:42:ac:12:00:01";
 
-/// Returns the addresses reported as learned on breth1, first for the source and then for blue.
+/// The addresses that are reported as learned on another bridge, for each of two routers.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct FlaggedIps {
+    source: Vec<IpAddr>,
+    blue: Vec<IpAddr>,
+}
+
+/// Returns the addresses that the report for breth0 flags as learned on breth1.
 /// [`OTHER_SOURCE`] is the source on breth1.
-fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
+fn learned_elsewhere_ips(rows: &[BindingRow]) -> FlaggedIps {
     let report = report_for_rows(&members(), rows, &[("breth1", &member(OTHER_SOURCE))]);
     let source: Vec<IpAddr> = report
         .bindings
@@ -222,19 +229,19 @@ fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
         })
         .collect();
     assert_eq!(report.learned_elsewhere, source.len() + blue.len());
-    (source, blue)
+    FlaggedIps { source, blue }
 }
 
 #[test]
 fn follower_row_from_other_bridge_is_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
-    let (_, blue) = learned_elsewhere_ips(&[
+    let FlaggedIps { blue, .. } = learned_elsewhere_ips(&[
         row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
         row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 8_000),
     ]);
     assert_eq!(blue, [neighbour]);
     // A mirrored copy is timestamped slightly later than the original.
-    let (_, blue) = learned_elsewhere_ips(&[
+    let FlaggedIps { blue, .. } = learned_elsewhere_ips(&[
         row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
         row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_020),
     ]);
@@ -244,26 +251,26 @@ fn follower_row_from_other_bridge_is_flagged() {
 #[test]
 fn different_mac_or_older_row_on_other_bridge_is_ignored() {
     for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY_MAC, 15_000)] {
-        let (source, blue) = learned_elsewhere_ips(&[
+        let flagged = learned_elsewhere_ips(&[
             row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
             row(OTHER_SOURCE, "172.18.7.7", mac, age),
         ]);
-        assert_eq!((source, blue), (vec![], vec![]), "{mac} {age}");
+        assert_eq!(flagged, FlaggedIps::default(), "{mac} {age}");
     }
 }
 
 #[test]
 fn row_learned_by_local_source_is_not_flagged() {
-    let (source, blue) = learned_elsewhere_ips(&[
+    let flagged = learned_elsewhere_ips(&[
         row(SOURCE, "172.18.7.7", GATEWAY_MAC, 1_000),
         row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
         row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 8_000),
     ]);
-    assert_eq!((source, blue), (vec![], vec![]));
+    assert_eq!(flagged, FlaggedIps::default());
 }
 
 #[test]
-fn default_router_rows_are_never_copies() {
+fn source_rows_are_never_copies_if_source_is_default_router() {
     let rows = [
         row(SOURCE, "172.18.7.7", GATEWAY_MAC, 9_000),
         row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_000),
@@ -285,18 +292,20 @@ fn default_router_rows_are_never_copies() {
 #[test]
 fn timestamps_decide_which_source_has_the_copy() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
+    // A row is a copy if it is up to 5 s newer than the other one (it was just copied), or more
+    // than 5 s older (the original has been refreshed since).
     for (own_age_ms, other_age_ms, is_copy) in [
         (9_000, 9_010, true),
         (9_010, 9_000, false),
         (9_000, 1_000, true),
         (1_000, 9_000, false),
     ] {
-        let (source, _) = learned_elsewhere_ips(&[
+        let FlaggedIps { source, .. } = learned_elsewhere_ips(&[
             row(SOURCE, "172.18.7.7", GATEWAY_MAC, own_age_ms),
             row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, other_age_ms),
         ]);
         let expected = if is_copy { vec![neighbour] } else { vec![] };
-        assert_eq!(source, expected, "{own_age_ms} {other_age_ms}");
+        assert_eq!(source, expected, "ages: {own_age_ms} and {other_age_ms} ms");
     }
 }
 
@@ -308,26 +317,23 @@ fn moved_source_and_its_followers_are_flagged() {
         row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_001),
         row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_010),
     ];
-    assert_eq!(
-        learned_elsewhere_ips(&rows),
-        (vec![neighbour], vec![neighbour])
-    );
+    let both_flagged = FlaggedIps {
+        source: vec![neighbour],
+        blue: vec![neighbour],
+    };
+    assert_eq!(learned_elsewhere_ips(&rows), both_flagged);
     // The result is the same after the original source refreshes its row.
     let mut refreshed = rows.clone();
     refreshed[2].timestamp = WALL_MS;
-    assert_eq!(
-        learned_elsewhere_ips(&refreshed),
-        (vec![neighbour], vec![neighbour])
-    );
+    assert_eq!(learned_elsewhere_ips(&refreshed), both_flagged);
     // A row left behind by a deleted router with the same port name is ignored.
     let mut rows = rows;
     rows[2].datapath = uuid(99);
-    assert_eq!(learned_elsewhere_ips(&rows), (vec![], vec![]));
+    assert_eq!(learned_elsewhere_ips(&rows), FlaggedIps::default());
 }
 
-/// Both the text and the JSON output name the other bridge that a row was learned on.
 #[test]
-fn the_table_and_the_document_say_where_rows_were_learned() {
+fn table_and_json_show_where_rows_were_learned() {
     let mut rows = rows();
     rows.extend([
         row(OTHER_SOURCE, "fc00::1", GATEWAY_MAC, 1_000),

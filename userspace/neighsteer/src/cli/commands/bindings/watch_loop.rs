@@ -126,12 +126,12 @@ impl Watcher<'_> {
 
     async fn handle_event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
         let name = database.name();
-        let is_live = matches!(event, Event::Changes(_));
+        let is_incremental_update = matches!(event, Event::Changes(_));
         let batch = match event {
             Event::Disconnected { error } => {
                 let was_connected = self.disconnected_databases.insert(name);
                 if was_connected {
-                    let error = agent::chain(&*error);
+                    let error = agent::format_error_chain(&*error);
                     print_to_stderr(&format!("lost {name}: {error}; trying again"));
                 }
                 return Ok(());
@@ -142,7 +142,7 @@ impl Watcher<'_> {
             print_to_stderr(&format!("{name} is back"));
         }
         if database == Database::Southbound {
-            self.apply_binding_changes(&batch, is_live);
+            self.apply_binding_changes(&batch, is_incremental_update);
         }
         // Rebuild the topology if its input rows changed, and the groups if the topology did.
         let rows_changed = self.model.apply(&batch.changes);
@@ -154,7 +154,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    fn apply_binding_changes(&mut self, batch: &Batch, is_live: bool) {
+    fn apply_binding_changes(&mut self, batch: &Batch, is_incremental_update: bool) {
         let now = self.clock.now();
         for change in batch
             .changes
@@ -165,7 +165,7 @@ impl Watcher<'_> {
             // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.dpu_host.is_some() && row.ip.is_ipv6() => {}
-                Some(Ok(row)) => self.watch.upsert(row, is_live, now),
+                Some(Ok(row)) => self.watch.upsert(row, is_incremental_update, now),
                 Some(Err(_)) | None => self.watch.remove(change.uuid, now),
             }
         }

@@ -1,7 +1,7 @@
 //! Helpers for adding a part to a bundle, or recording why it is missing.
 
 use crate::{
-    agent::{chain, clock::Clock},
+    agent::{clock::Clock, format_error_chain},
     cli::bundle::Bundle,
 };
 
@@ -10,7 +10,7 @@ pub(super) type Content = Result<Vec<u8>, String>;
 
 /// Formats an error chain for the manifest's list of missing parts.
 pub(super) fn describe_error(error: impl Into<anyhow::Error>) -> String {
-    chain(&*error.into())
+    format_error_chain(&*error.into())
 }
 
 /// Adds a part that was read just now, or lists it as missing.

@@ -57,7 +57,7 @@ const STATIC: BindingTable = BindingTable {
 pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
     let mut model = Model::default();
     let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(describe_error);
-    // Repeats the error of a database that has already failed, so that it is not queried again.
+    // Returns the earlier error if a database has already failed, so that it is not queried again.
     let ensure_recorded =
         |bundle: &Bundle, database| match bundle.manifest.missing.get(parts::database(database)) {
             Some(reason) => Err(reason.clone()),
@@ -79,9 +79,9 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
         tracing::warn!(%error, "cannot read the representors");
     }
 
-    let northbound_available = ensure_recorded(bundle, Database::Northbound);
+    let northbound_result = ensure_recorded(bundle, Database::Northbound);
     let read_northbound = async |request| {
-        northbound_available.clone()?;
+        northbound_result.clone()?;
         let changes = live::fetch(connection, &model, Database::Northbound, request).await;
         encode(changes.map_err(describe_error)?)
     };
@@ -98,7 +98,7 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
 
     // In these blocks, `?` fails only the one part of the bundle.
     let static_rows = async {
-        northbound_available.clone()?;
+        northbound_result.clone()?;
         let omitted_ports = &mut bundle.manifest.static_bindings_left_out;
         read_router_rows(connection, &model, STATIC, omitted_ports).await
     }
@@ -106,7 +106,8 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     add_part(bundle, parts::STATIC_BINDINGS, static_rows);
 
     let learnt_rows = async {
-        northbound_available.and(ensure_recorded(bundle, Database::Southbound))?;
+        northbound_result?;
+        ensure_recorded(bundle, Database::Southbound)?;
         let omitted_ports = &mut bundle.manifest.bindings_left_out;
         read_router_rows(connection, &model, LEARNT, omitted_ports).await
     }
@@ -122,6 +123,7 @@ pub(super) async fn record_again_if_unsynced(
     connection: &Connection,
     model: &Model,
 ) -> Bundle {
+    // `Source` needs shared ownership of the bundle for the duration of the comparison.
     let bundle = Arc::new(bundle);
     let differs = bindings::has_differences(&Source::from(Arc::clone(&bundle))).await;
     let mut bundle = Arc::unwrap_or_clone(bundle);

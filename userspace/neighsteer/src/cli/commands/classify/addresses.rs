@@ -22,7 +22,7 @@ pub(crate) struct Addresses {
     /// and announcements.
     target_ip: Option<IpAddr>,
     #[serde(skip)]
-    act: Option<MessageRole>,
+    role: Option<MessageRole>,
 }
 
 impl Addresses {
@@ -34,7 +34,7 @@ impl Addresses {
             sender_ip: sender.map(|sender| Ipv6Addr::from(sender.address).to_canonical()),
             sender_mac: sender.map(|sender| Mac(sender.mac)),
             target_ip: message.target(&frame),
-            act: sender.map(|sender| sender.act),
+            role: sender.map(|sender| sender.role()),
         }
     }
 
@@ -51,8 +51,8 @@ impl fmt::Display for Addresses {
         };
         match self.target_ip {
             Some(target) => write!(f, "who-has {target} tell {ip} ({mac})"),
-            None if self.act == Some(MessageRole::Asks) => write!(f, "from {ip} ({mac})"),
-            None if self.act == Some(MessageRole::Announces) => {
+            None if self.role == Some(MessageRole::REQUEST) => write!(f, "from {ip} ({mac})"),
+            None if self.role == Some(MessageRole::ANNOUNCEMENT) => {
                 write!(f, "{ip} is at {mac}, to all")
             }
             None => write!(f, "{ip} is at {mac}"),

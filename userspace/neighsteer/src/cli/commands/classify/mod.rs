@@ -90,7 +90,7 @@ pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Resul
     if let Some(error) = &summary.error {
         print_to_stderr(&format!("error: {error}"));
     }
-    Ok(Finding::if_any(summary.error.is_some()))
+    Ok(Finding::found_if(summary.error.is_some()))
 }
 
 /// The result of reading a whole capture.

@@ -6,7 +6,7 @@ use clap::Parser;
 
 use super::*;
 use crate::cli::{
-    capture::read::tests::{LITTLE, enhanced, interface, pcap, section},
+    capture::read::tests::{LITTLE_ENDIAN, enhanced_packet, interface, pcap, section_header},
     output::{Format, terminal::Terminal},
 };
 
@@ -16,7 +16,7 @@ struct Cli {
     args: ClassifyArgs,
 }
 
-pub(super) const BRIDGE: &str = "--bridge-mac=02:42:ac:12:00:03";
+pub(super) const BRIDGE_MAC_FLAG: &str = "--bridge-mac=02:42:ac:12:00:03";
 
 /// One frame of each kind, addressed to the bridge MAC or to broadcast.
 const FRAMES: &str = "\
@@ -24,7 +24,7 @@ const FRAMES: &str = "\
 0242ac120003 0242ac120063 0806 0001080006040002 0242ac120063 ac120063 0242ac120003 ac120003
 # who-has, broadcast
 ffffffffffff 0242ac120063 0806 0001080006040001 0242ac120063 ac120063 000000000000 ac120003
-# ARP, cut, VLAN 5
+# ARP, truncated, VLAN 5
 0242ac120003 0242ac120063 81000005 0806 0001080006040002
 # Neighbor Advertisement, hop limit 64, code 1, 8 bytes
 0242ac120003 0242ac120063 86dd 6000000000083a40 fd000000000000000000000000000099 fd000000000000000000000000000003 8801000060000000
@@ -63,18 +63,20 @@ pub(super) fn run_classify(
     (String::from_utf8(bytes).unwrap(), result)
 }
 
-/// Text output has one line per frame.
 #[test]
-fn text_is_one_line_a_frame() {
-    let (output, result) = run_classify(&[BRIDGE], Format::Text, FRAMES.as_bytes());
+fn text_output_has_one_line_per_frame() {
+    let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Text, FRAMES.as_bytes());
     insta::assert_snapshot!(output);
     assert_eq!(result.unwrap(), all_readable(5));
 }
 
-/// Output has one object per frame.
 #[test]
-fn json_is_one_object_a_frame() {
-    let (output, result) = run_classify(&[BRIDGE, "--vlan=5"], Format::Json, FRAMES.as_bytes());
+fn json_output_has_one_object_per_frame() {
+    let (output, result) = run_classify(
+        &[BRIDGE_MAC_FLAG, "--vlan=5"],
+        Format::Json,
+        FRAMES.as_bytes(),
+    );
     insta::assert_snapshot!(output);
     assert_eq!(result.unwrap(), all_readable(5));
 }
@@ -93,8 +95,8 @@ fn frames_are_undecided_without_bridge_mac() {
 fn invalid_policy_flags_are_rejected() {
     for flags in [
         vec!["--vlan=5"],
-        vec![BRIDGE, "--vlan=0"],
-        vec![BRIDGE, "--vlan=4095"],
+        vec![BRIDGE_MAC_FLAG, "--vlan=0"],
+        vec![BRIDGE_MAC_FLAG, "--vlan=4095"],
         vec!["--bridge-mac=02:42"],
     ] {
         assert!(
@@ -107,7 +109,7 @@ fn invalid_policy_flags_are_rejected() {
 #[test]
 fn valid_frames_around_invalid_line_are_printed() {
     let text = "ffffffffffff0242ac1200630806\n123\nffffffffffff0242ac1200630800";
-    let (output, result) = run_classify(&[BRIDGE], Format::Text, text.as_bytes());
+    let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Text, text.as_bytes());
     insta::assert_snapshot!(output, @r"
          1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
@@ -127,12 +129,12 @@ fn valid_frames_around_invalid_line_are_printed() {
 fn truncated_pcap_prints_frames_then_reports_offset() {
     let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
     let file = pcap(
-        LITTLE,
+        LITTLE_ENDIAN,
         PCAP_MAGIC,
         LINK_TYPE_ETHERNET.into(),
         &[&frame, &frame],
     );
-    let (output, result) = run_classify(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
+    let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Text, &file[..file.len() - 5]);
     assert_eq!(output.lines().count(), 1, "{output}");
     let error = result.unwrap_err();
     assert_eq!(
@@ -148,11 +150,11 @@ fn truncated_frame_shows_captured_length() {
     let snapshot_length = 14;
     let interface_id = 0;
     let wire_length = 60;
-    // A little-endian pcapng file: section header, interface description and enhanced packet block.
+    // The blocks of a pcapng file.
     let file = [
-        section(LITTLE),
-        interface(LITTLE, LINK_TYPE_ETHERNET, snapshot_length),
-        enhanced(LITTLE, interface_id, &frame, wire_length),
+        section_header(LITTLE_ENDIAN),
+        interface(LITTLE_ENDIAN, LINK_TYPE_ETHERNET, snapshot_length),
+        enhanced_packet(LITTLE_ENDIAN, interface_id, &frame, wire_length),
     ]
     .concat();
     let (output, result) = run_classify(&[], Format::Text, file.as_slice());
@@ -272,7 +274,7 @@ fn missing_file_error_includes_path() {
 #[test]
 fn recorded_ovn_probes_and_replies_pass_all_checks() {
     let capture = crate::fixtures::Recorded::STALE_PROBES;
-    let (output, result) = run_classify(&[BRIDGE], Format::Json, capture);
+    let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Json, capture);
     assert_eq!(result.unwrap(), all_readable(60));
     assert_eq!(output.matches(r#""notes":[]"#).count(), 60, "{output}");
 }

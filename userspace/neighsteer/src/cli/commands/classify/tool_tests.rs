@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::tests::{BRIDGE, run_classify};
+use super::tests::{BRIDGE_MAC_FLAG, run_classify};
 use crate::cli::output::Format;
 
 fn read_fixture(name: &str) -> Vec<u8> {
@@ -15,7 +15,7 @@ fn read_fixture(name: &str) -> Vec<u8> {
 
 /// Runs `classify` and returns each frame's JSON along with any error message.
 fn classify_to_json(bytes: &[u8]) -> (Vec<Value>, String) {
-    let (output, result) = run_classify(&[BRIDGE], Format::Json, bytes);
+    let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Json, bytes);
     let frames = output.lines().map(|line| line.parse().unwrap()).collect();
     let error = match result {
         Ok(summary) => summary.error.unwrap_or_default(),
@@ -30,9 +30,9 @@ fn summary(bytes: &[u8]) -> Vec<String> {
     let (frames, error) = classify_to_json(bytes);
     let fields = ["kind", "decision", "notes", "captured", "target_ip"];
     let line = |frame: &Value| {
-        fields
-            .map(|field| frame[field].to_string().replace('"', ""))
-            .join(" ")
+        let [kind, decision, notes, captured, target] =
+            fields.map(|field| frame[field].to_string().replace('"', ""));
+        format!("{kind} {decision} notes={notes} captured={captured} target={target}")
     };
     let mut lines: Vec<String> = frames.iter().map(line).collect();
     if !error.is_empty() {
@@ -41,14 +41,14 @@ fn summary(bytes: &[u8]) -> Vec<String> {
     lines
 }
 
-const ARP: &str = "arp-request flood [] 42 172.18.0.1";
-const NS: &str = "neighbor-solicitation flood [] 86 fd00::1";
-const PADDED_ARP: &str = "arp-request flood [] 120 172.18.0.1";
-const TRUNCATED_NS: &str = "neighbor-solicitation flood [] 64 null";
+const ARP: &str = "arp-request flood notes=[] captured=42 target=172.18.0.1";
+const NS: &str = "neighbor-solicitation flood notes=[] captured=86 target=fd00::1";
+const PADDED_ARP: &str = "arp-request flood notes=[] captured=120 target=172.18.0.1";
+const TRUNCATED_NS: &str = "neighbor-solicitation flood notes=[] captured=64 target=null";
 /// Frames captured on `any` have a Linux "cooked" header, which lacks the destination MAC.
 const COOKED: &[&str] = &[
-    "arp-request undecided [] 42 172.18.0.1",
-    "neighbor-solicitation undecided [] 86 fd00::1",
+    "arp-request undecided notes=[] captured=42 target=172.18.0.1",
+    "neighbor-solicitation undecided notes=[] captured=86 target=fd00::1",
 ];
 
 /// Each fixture, with the expected summary of its frames.
@@ -80,8 +80,14 @@ const FILES: &[(&str, &[&str])] = &[
     ("made-wireshark-hex-dump.txt", &[ARP]),
     ("made-tcpdump-xx.txt", &[ARP]),
     ("made-snaplen-64.pcap", &[TRUNCATED_NS]),
-    ("made-any-sll2.pcap", &["arp-reply undecided [] 42 null"]),
-    ("made-arp.pcap.gz", &["arp-reply steer-arp [] 42 null"]),
+    (
+        "made-any-sll2.pcap",
+        &["arp-reply undecided notes=[] captured=42 target=null"],
+    ),
+    (
+        "made-arp.pcap.gz",
+        &["arp-reply steer-arp notes=[] captured=42 target=null"],
+    ),
 ];
 
 #[test]
@@ -159,9 +165,12 @@ fn parsing_resumes_after_dump_with_missing_row() {
 
 #[test]
 fn leading_zeros_in_plain_hex_are_not_an_offset() {
-    let vrrp = "0000 5e00 0101 0242 ac12 0003 0806 0001 0800 0604 0001 0242 ac12 0003 ac12 0003 0000 \
+    let arp_to_vrrp_mac = "0000 5e00 0101 0242 ac12 0003 0806 0001 0800 0604 0001 0242 ac12 0003 ac12 0003 0000 \
          0000 0000 ac12 0001";
-    assert_eq!(summary(vrrp.as_bytes()), [ARP.replace("flood", "normal")]);
+    assert_eq!(
+        summary(arp_to_vrrp_mac.as_bytes()),
+        [ARP.replace("flood", "normal")]
+    );
 }
 
 #[test]
@@ -181,8 +190,12 @@ fn output_is_independent_of_timestamp_precision() {
 #[test]
 fn short_message_is_still_flagged_in_truncated_capture() {
     let mut capture = read_fixture("made-snaplen-64.pcap");
-    // Shrink the IPv6 payload length. The offset skips the pcap file, record and Ethernet headers.
-    let payload_length_low_byte = 24 + 16 + 14 + 5;
+    // Shrink the IPv6 payload length.
+    let file_header_len = 24;
+    let record_header_len = 16;
+    let ethernet_header_len = 14;
+    let ipv6_start = file_header_len + record_header_len + ethernet_header_len;
+    let payload_length_low_byte = ipv6_start + 5;
     capture[payload_length_low_byte] = 16;
     assert_eq!(
         summary(&capture),

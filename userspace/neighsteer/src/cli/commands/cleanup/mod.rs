@@ -229,8 +229,8 @@ async fn delete_scan_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
 /// Best-effort cleanup for when `Open_vSwitch` or the state file is unreadable.
 ///
 /// Steering must not outlive the mirror, so this deletes our flows (by cookie) and meters from
-/// every bridge that has a management socket. The fallback flows are left in place along with the
-/// no-flood flags.
+/// every bridge that has a management socket. The no-flood flags are left in place, and so are the
+/// fallback flows, which serve the bridge while no agent is running.
 async fn delete_flows_and_meters_only(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)

@@ -4,7 +4,9 @@ use std::{io, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use crate::{agent::chain, cli::output::print::Output, plural::count, statics::StaticRow};
+use crate::{
+    agent::format_error_chain, cli::output::print::Output, plural::count, statics::StaticRow,
+};
 
 /// Maximum number of unrecognised static bindings to list in the text output.
 const MAX_LISTED: usize = 10;
@@ -58,7 +60,7 @@ impl Report {
         match result {
             Ok(value) => Some(value),
             Err(error) => {
-                self.errors.push(chain(error.into().as_ref()));
+                self.errors.push(format_error_chain(error.into().as_ref()));
                 None
             }
         }
@@ -96,12 +98,12 @@ impl From<&StaticRow> for ForeignRow {
 }
 
 pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
-    let deleted = report.static_bindings_deleted;
-    let kept = report.static_bindings_kept;
     let limits = report.limits_deleted;
     let found_any = !report.bridges.is_empty()
         || !report.detached.is_empty()
-        || deleted + kept + limits > 0
+        || report.static_bindings_deleted > 0
+        || report.static_bindings_kept > 0
+        || limits > 0
         || report.pause_ended;
 
     if report.dry_run && found_any {
@@ -110,6 +112,30 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
             "--dry-run changed nothing; a real run would make these changes:"
         )?;
     }
+    print_bridges(report, output)?;
+    for interface in &report.detached {
+        writeln!(
+            output,
+            "interface {interface}: eBPF program detached, pins removed"
+        )?;
+    }
+
+    print_static_bindings(report, output)?;
+    if limits > 0 {
+        writeln!(output, "scan limits deleted: {limits}")?;
+    }
+    if report.pause_ended {
+        writeln!(output, "pause ended: the next agent starts unpaused")?;
+    }
+    let prefix = "scan limits and static bindings were not checked: ";
+    output.lines(prefix, &report.static_bindings_unknown)?;
+    if !found_any && report.errors.is_empty() {
+        writeln!(output, "nothing of ours was found on this node")?;
+    }
+    Ok(())
+}
+
+fn print_bridges(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     for bridge in &report.bridges {
         writeln!(
             output,
@@ -121,29 +147,29 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
             count(bridge.meters_deleted, "meter")
         )?;
     }
-    // A lasting flow survives ovnkube-node's `replace-flows`, and is installed as two halves.
+    // Explain why other tools show different counts. A "lasting" flow is installed as two OpenFlow
+    // entries, in a form that ovnkube-node's `replace-flows` cannot delete.
     if report.bridges.iter().any(|bridge| bridge.flows_deleted > 0) {
         writeln!(
             output,
             "unlike `status`, this counts fallback, redirect and shared lookup flows too; \
-             ovs-ofctl lists a lasting flow twice"
+             ovs-ofctl shows two entries for each flow that is protected from `replace-flows`"
         )?;
     }
-    for interface in &report.detached {
-        writeln!(
-            output,
-            "interface {interface}: eBPF program detached, pins removed"
-        )?;
-    }
+    Ok(())
+}
 
+fn print_static_bindings(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
+    let deleted = report.static_bindings_deleted;
+    let kept = report.static_bindings_kept;
     if deleted > 0 {
         writeln!(output, "{} deleted", count(deleted, "static binding"))?;
     }
     if kept > 0 {
         writeln!(
             output,
-            "{} kept. Before OVN 25.03, northd stops if a router port with static bindings is \
-             deleted; run `neighsteer cleanup` then",
+            "{} kept. Before OVN 25.03, northd stalls if a router port with static bindings is \
+             deleted. If that happens, run `neighsteer cleanup`",
             count(kept, "static binding")
         )?;
     }
@@ -151,28 +177,19 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     if !foreign_rows.is_empty() {
         writeln!(
             output,
-            "{} without neighsteer's mark kept. To delete a row that no program needs, run:",
+            "kept {} not marked as neighsteer's. If a row is no longer needed, delete it with:",
             count(foreign_rows.len(), "static binding")
         )?;
     }
     for row in foreign_rows.iter().take(MAX_LISTED) {
         let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
-        writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
+        writeln!(output, "  {}  # {ip} on port {:?}", row.command, row.port)?;
     }
     if foreign_rows.len() > MAX_LISTED {
-        writeln!(output, "  for all commands: {LIST_FOREIGN_ROWS_COMMAND}")?;
-    }
-
-    if limits > 0 {
-        writeln!(output, "scan limits deleted: {limits}")?;
-    }
-    if report.pause_ended {
-        writeln!(output, "pause ended: the next agent starts unpaused")?;
-    }
-    let unknown = "scan limits and static bindings were not checked: ";
-    output.lines(unknown, &report.static_bindings_unknown)?;
-    if !found_any && report.errors.is_empty() {
-        writeln!(output, "nothing of ours was found on this node")?;
+        writeln!(
+            output,
+            "  to list all commands, run: {LIST_FOREIGN_ROWS_COMMAND}"
+        )?;
     }
     Ok(())
 }

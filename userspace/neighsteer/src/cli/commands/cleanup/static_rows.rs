@@ -10,15 +10,15 @@ use super::{
 };
 use crate::{
     agent::{
-        bindings::static_rows::survey::{Gate, Survey, gates},
-        chain,
+        bindings::static_rows::survey::{Gate, Survey, read_ovnkube_steering_gates},
         db::oneshot,
+        format_error_chain,
         state::StateFile,
     },
     cli::client::live,
     ovsdb::Operation,
     rows::Database,
-    statics::{Masquerade, Mode, RowOperation, Target, recompute, targets},
+    statics::{Masquerade, Mode, RowOperation, Target, recompute as plan_operations, targets},
 };
 
 /// The maximum number of rows that one transaction deletes.
@@ -42,9 +42,9 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
         }
         // Nothing suggests that we wrote any rows, so only note that they were not checked.
         Err(error) if state_lists_no_ports && !report.may_have_rows => {
-            report.static_bindings_unknown = Some(chain(error.as_ref()));
+            report.static_bindings_unknown = Some(format_error_chain(error.as_ref()));
         }
-        Err(error) => report.errors.push(chain(error.as_ref())),
+        Err(error) => report.errors.push(format_error_chain(error.as_ref())),
     }
 }
 
@@ -59,7 +59,7 @@ async fn delete(
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     // Infer from each bridge's flows whether OVN-Kubernetes' own steering feature gate is on.
-    let mut feature_gates = gates(&connection, &model).await;
+    let mut feature_gates = read_ovnkube_steering_gates(&connection, &model).await;
     for cleaned in report
         .bridges
         .iter()
@@ -72,7 +72,8 @@ async fn delete(
     }
 
     let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
-    let survey = Survey::read(
+    // Read the existing static bindings, and work out which of them are ours.
+    let existing = Survey::read(
         &connection,
         model.local_routers(),
         feature_gates,
@@ -81,20 +82,23 @@ async fn delete(
     )
     .await?;
     // Report, but keep, the rows that cannot be attributed to neighsteer.
-    report.static_bindings_not_ours = survey.unexplained().map(ForeignRow::from).collect();
-    let ports = survey.ports();
-    report.may_have_rows = !ports.is_empty();
+    report.static_bindings_not_ours = existing
+        .rows_with_unknown_owner()
+        .map(ForeignRow::from)
+        .collect();
+    let ports_with_our_rows = existing.ports();
+    report.may_have_rows = !ports_with_our_rows.is_empty();
     let mut targets = targets(
         model.local_routers(),
         model.rows(),
         model.topology(),
-        &ports,
+        &ports_with_our_rows,
     );
     let plan_deletions = |targets: &[Target]| -> Vec<Operation> {
         // Withdrawing deletes our rows, so there are no desired bindings.
         let desired_bindings = None;
-        let operations = recompute(
-            &survey.rows,
+        let operations = plan_operations(
+            &existing.rows,
             targets,
             desired_bindings,
             Mode::Withdraw,
@@ -104,22 +108,21 @@ async fn delete(
     };
     let our_row_count = plan_deletions(&targets).len();
 
-    // Each target is a router port. Pausing one excludes it from the plan, which keeps its rows
-    // unless their removal is urgent.
+    // Decide for each router port whether its rows must be kept.
     for target in &mut targets {
         let gate = target
             .bridge
             .as_ref()
-            .and_then(|bridge| survey.gates.get(bridge));
+            .and_then(|bridge| existing.ovnkube_feature_gates.get(bridge));
         if let Some(Gate::Unknown(error)) = gate {
             anyhow::bail!(
                 "static bindings of node IPs were not deleted: {}",
-                chain(error)
+                format_error_chain(error)
             );
         }
         // If OVN-Kubernetes steers, it also relies on these rows and might not recreate them.
         if args.keep_rows || matches!(gate, Some(Gate::On)) {
-            target.pause_unless_urgent();
+            target.keep_rows_unless_removal_is_urgent();
         }
     }
 
@@ -130,6 +133,7 @@ async fn delete(
     }
     report.static_bindings_deleted = deletions.len();
     report.static_bindings_kept = our_row_count - deletions.len();
-    let may_forget_ports = report.static_bindings_kept == 0 && survey.is_conclusive();
+    // Keep the list of ports if a later run could still identify more rows as ours.
+    let may_forget_ports = report.static_bindings_kept == 0 && existing.is_conclusive();
     Ok(may_forget_ports)
 }

@@ -4,25 +4,25 @@
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
-        Config, Connection, NodeMode, api::agent_status::AgentStatus, chain,
-        ebpf::drop_support::why_cannot_drop, model::Model,
+        Config, Connection, NodeMode, api::agent_status::AgentStatus,
+        ebpf::drop_support::why_cannot_drop, format_error_chain, model::Model,
     },
     audit,
-    cli::{client::node_checks::live_subject, commands::plural::count},
+    cli::{client::node_checks::read_live_bridge_state, commands::plural::count},
     datapath::netlink,
     diagnosis::incidents::BlindSpot,
-    openflow::{InstalledFlow, Switch},
+    openflow::{Cookie, InstalledFlow, Switch},
     plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
 };
 
-/// The steering state that `doctor` expects to find.
+/// The agent's settings and state, which determine the flows that `doctor` expects to find.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExpectedSteering {
     /// Whether the bridges should be steered now.
     pub(super) steering: bool,
     /// Whether an agent is running, even if it is unresponsive.
-    pub(super) is_running: bool,
+    pub(super) is_agent_running: bool,
     /// The set of flows that the agent installs (`--flows`).
     pub(super) install: Install,
 }
@@ -36,33 +36,10 @@ pub(super) async fn check(
     expected: ExpectedSteering,
 ) {
     let topology = model.topology();
-    // Report the bridges that were excluded from the topology.
-    for skipped_bridge in audit::skipped_bridges(topology, model.rows()) {
-        let check = format!("bridge {}", skipped_bridge.bridge);
-        for finding in &skipped_bridge.findings {
-            let skipped = topology
-                .skipped
-                .iter()
-                .find(|skipped| skipped.object == skipped_bridge.bridge);
-            let advice = match skipped.map(|skipped| &skipped.reason) {
-                Some(SkipReason::NoUplink(_)) => {
-                    "add the uplink to the bridge, or name the right port in the bridge's \
-                     external_ids:bridge-uplink"
-                }
-                Some(SkipReason::NoRepresentor(_)) => {
-                    "add the host's representor to the bridge, or name it with --host-representor"
-                }
-                _ => {
-                    "compare the bridge in `ovs-vsctl show` with the same bridge on a working \
-                     node, and read the log of ovnkube-node, which sets it up"
-                }
-            };
-            report.error(&check, finding, advice);
-        }
-    }
+    check_skipped_bridges(report, model);
     if topology.groups.is_empty() && !report.has_errors() {
         let found = "no gateway routers of this node share a bridge";
-        let advice = "`neighsteer topology` says what was left out";
+        let advice = "run `neighsteer topology` to see what was left out";
         report.error("bridges", found, advice);
     }
     for bridge in model.unknown_bridges() {
@@ -93,31 +70,63 @@ pub(super) async fn check(
 
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
-        match tokio::try_join!(
+        let dumps = tokio::try_join!(
             switch.dump_flows(&group.bridge, None),
             switch.ports(&group.bridge)
-        ) {
-            Ok((flows, ports)) => {
-                check_steering(report, &check, group, &flows, expected);
-                // Gather the input of the node checks, including what the agent has observed.
-                let mut subject = live_subject(connection, group, model.rows()).await;
-                if let Some(agent) = agent {
-                    subject.observed = agent.observed(&group.bridge);
-                }
-                let will_steer = expected.steering && !expected.is_running;
-                node_checks::check_bridge(report, connection, &subject, &flows, &ports, will_steer)
-                    .await;
-                if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
-                    let check = format!("no-flood on {}", group.bridge);
-                    // The flags become harmless once the agent is steering.
-                    if expected.steering {
-                        report.warn(check, flags.description(), flags.advice());
-                    } else {
-                        report.error(check, flags.description(), flags.advice());
-                    }
-                }
+        );
+        let (flows, ports) = match dumps {
+            Ok(dumps) => dumps,
+            Err(error) => {
+                report.error(&check, format_error_chain(&error), advice);
+                continue;
             }
-            Err(error) => report.error(&check, chain(&error), advice),
+        };
+        check_steering(report, &check, group, &flows, expected);
+
+        // Gather the input of the node checks, including what the agent has observed.
+        let mut subject = read_live_bridge_state(connection, group, model.rows()).await;
+        if let Some(agent) = agent {
+            subject.observed = agent.observed(&group.bridge);
+        }
+        let will_steer = expected.steering && !expected.is_agent_running;
+        node_checks::check_bridge(report, connection, &subject, &flows, &ports, will_steer).await;
+
+        if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
+            let check = format!("no-flood on {}", group.bridge);
+            // The flags become harmless once the agent is steering.
+            if expected.steering {
+                report.warn(check, flags.description(), flags.advice());
+            } else {
+                report.error(check, flags.description(), flags.advice());
+            }
+        }
+    }
+}
+
+/// Reports the bridges that were excluded from the topology.
+fn check_skipped_bridges(report: &mut Report, model: &Model) {
+    let topology = model.topology();
+    for skipped_bridge in audit::skipped_bridges(topology, model.rows()) {
+        let check = format!("bridge {}", skipped_bridge.bridge);
+        for finding in &skipped_bridge.findings {
+            let skipped = topology
+                .skipped
+                .iter()
+                .find(|skipped| skipped.object == skipped_bridge.bridge);
+            let advice = match skipped.map(|skipped| &skipped.reason) {
+                Some(SkipReason::NoUplink(_)) => {
+                    "add the uplink to the bridge, or name the right port in the bridge's \
+                     external_ids:bridge-uplink"
+                }
+                Some(SkipReason::NoRepresentor(_)) => {
+                    "add the host's representor to the bridge, or name it with --host-representor"
+                }
+                _ => {
+                    "compare the bridge in `ovs-vsctl show` with the same bridge on a working \
+                     node, and read the log of ovnkube-node, which sets it up"
+                }
+            };
+            report.error(&check, finding, advice);
         }
     }
 }
@@ -158,7 +167,7 @@ fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         }
     }
     if !group.ipv4 && mode == NodeMode::Dpu {
-        let found = "its gateway has no IPv4 address: nothing is steered on it in mode dpu";
+        let found = "the bridge is not steered: its gateway has no IPv4 address, which a DPU needs";
         report.error(check, found, "give the node an IPv4 address on its network");
     }
 }
@@ -173,8 +182,8 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
         if netlink::is_in_clsact(interface) {
             report.warn(
                 format!("offload on {interface}"),
-                "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace: its \
-                 probes may have turned off conntrack offload",
+                "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace, so \
+                 ovs-vswitchd may have turned off conntrack offload",
                 format!(
                     "reboot the node, or run `tc qdisc del dev {interface} clsact` and restart \
                      ovs-vswitchd"
@@ -200,9 +209,16 @@ fn check_uplink_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath
             return report.ok(check, found);
         }
         let advice =
-            "steering works without that; incidents and `neighbors` have less data for this bridge";
+            "steering still works, but incidents and `neighbors` have less data for this bridge";
         report.warn(check, found, advice);
     }
+}
+
+fn count_with_cookie(flows: &[InstalledFlow], cookie: Cookie) -> usize {
+    flows
+        .iter()
+        .filter(|installed| installed.flow.cookie == cookie)
+        .count()
 }
 
 /// Infers from the flows which program is steering a bridge, and reports whether that matches
@@ -224,10 +240,7 @@ pub(super) fn check_steering(
     let desired_plan = plan(group, gates, Install::Overlay);
     // Foreign flows belong to another program, but have the match and priority of one of ours.
     let foreign_count = conflicting_flows(&desired_plan, flows).len();
-    let our_count = flows
-        .iter()
-        .filter(|installed| installed.flow.cookie == COOKIE)
-        .count();
+    let our_count = count_with_cookie(flows, COOKIE);
     let our_flows = count(our_count, "flow");
     let foreign_flows = count(foreign_count, "flow");
     let manager_note = match manager_flows(flows) {
@@ -238,35 +251,35 @@ pub(super) fn check_steering(
     // With `--flows complete` and the feature gate off, our flows are installed but don't steer.
     let our_flows_steer = should_steer || expected.install == Install::Overlay;
     let is_steered_by_us = our_count > 0 && our_flows_steer;
-    if is_steered_by_us && !expected.is_running {
+    if is_steered_by_us && !expected.is_agent_running {
         let is_unmanaged = manager_note.is_empty();
         let effect = if is_unmanaged {
-            "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
+            "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding \
+             rows age out"
         } else {
-            "they expire within seconds, and the fan-out returns"
+            "they will expire within seconds, and ARP and NDP will be copied to every router again"
         };
         let found = format!(
-            "the bridge has {our_flows} of ours, but no agent runs: {effect}{manager_note}"
+            "the bridge has {our_flows} from neighsteer, but no agent is running: \
+             {effect}{manager_note}"
         );
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }
 
     // Fallback flows keep followers with no-flood flags reachable after the steering flows expire.
-    let fallback_count = flows
-        .iter()
-        .filter(|installed| installed.flow.cookie == FALLBACK_COOKIE)
-        .count();
+    let fallback_count = count_with_cookie(flows, FALLBACK_COOKIE);
     let is_unsteered = our_count == 0 && foreign_count == 0;
     let has_only_our_flows = our_count > 0 && foreign_count == 0;
     let expects_no_flows = !should_steer && expected.install == Install::Overlay;
-    let (found, advice) = if fallback_count > 0 && !expected.is_running {
+    let (found, advice) = if fallback_count > 0 && !expected.is_agent_running {
         (
             format!(
-                "an agent has left {} for its no-flood flags; the flows and flags never expire",
+                "a previous agent left behind its no-flood flags and {}, which never expire",
                 count(fallback_count, "fallback flow")
             ),
-            "start the agent, or run `neighsteer cleanup`; do not remove only the flags or the flows",
+            "start the agent, or run `neighsteer cleanup`; the flags and the flows must be \
+             removed together",
         )
     } else if foreign_count > 0 && should_steer {
         (
@@ -275,15 +288,20 @@ pub(super) fn check_steering(
              --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
     } else if is_unsteered && should_steer {
-        let advice = if expected.is_running {
+        let advice = if expected.is_agent_running {
             "see `neighsteer status` and the agent's log"
         } else {
             "start the agent, then see `neighsteer status`"
         };
-        ("the bridge has no steering flow of ours".to_owned(), advice)
+        (
+            "neighsteer has no steering flows on the bridge".to_owned(),
+            advice,
+        )
     } else if has_only_our_flows && expects_no_flows {
         (
-            format!("the bridge has {our_flows} of ours, although the agent observes or is paused"),
+            format!(
+                "the bridge has {our_flows} from neighsteer, although steering is off or paused"
+            ),
             "if the agent has `--flows complete`, run `doctor` with it too; otherwise see \
              `neighsteer status`",
         )

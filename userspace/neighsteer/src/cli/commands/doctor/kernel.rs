@@ -1,18 +1,16 @@
 //! Kernel checks for `doctor`. These report the kernel version, try loading the eBPF program and
 //! verify that bpffs is mounted.
-//!
-//! Advice that starts with "nothing" means that the user need not act on the warning.
 
 use std::path::Path;
 
 use super::report::Report;
 use crate::{
-    agent::chain,
+    agent::format_error_chain,
     cli::{args::agent::HookArg, commands::datapath::other_version_pins},
     datapath::{DatapathError, Hook, bpffs, load},
 };
 
-/// The first Linux version with TCX.
+/// The first Linux version with TCX. Older kernels attach tc programs through a clsact qdisc.
 const FIRST_WITH_TCX: (u32, u32) = (6, 6);
 /// The oldest Linux version that the tests run on.
 const OLDEST_TESTED: (u32, u32) = (6, 1);
@@ -30,8 +28,8 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
     for (interface, pins) in other_version_pins(bpffs).unwrap_or_default() {
         report.warn(
             "datapath",
-            format!("{interface} has another version's program: {pins}"),
-            "nothing: the next agent to start takes it over and keeps its counters",
+            format!("{interface} has an eBPF program from another version, pinned at {pins}"),
+            "no action is needed; the next agent will take it over and keep its counters",
         );
     }
     let path = bpffs.display();
@@ -41,8 +39,8 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
         report.warn(
             "bpffs",
             format!("no BPF file system is mounted at {path}"),
-            "nothing on a node, where the agent mounts it when it attaches; in a pod, mount the \
-             node's bpffs, or the pins are lost with the pod",
+            "in a pod, mount the node's bpffs, or the pins will be lost with the pod; outside a \
+             pod, the agent mounts bpffs itself when it attaches",
         )
     }
 }
@@ -53,15 +51,16 @@ fn check_program(report: &mut Report, hook: Hook) {
     };
     let advice = match (&error, hook) {
         (DatapathError::Permission, _) => {
-            "run `doctor` with the privileges of the agent; an agent without them needs --datapath none"
+            "run `doctor` with the agent's privileges; if the agent lacks them too, use \
+             --datapath none"
         }
         (_, Hook::Tc) => {
-            "use another kernel, or --datapath none: the agent then steers, but sees no frames \
-             and finds few incidents"
+            "use another kernel, or pass --datapath none; the agent will still steer, but it will \
+             see no frames and detect few incidents"
         }
-        (_, Hook::Xdp) => "use another kernel, or --datapath tc",
+        (_, Hook::Xdp) => "use another kernel, or pass --datapath tc",
     };
-    report.error("datapath", chain(&error), advice);
+    report.error("datapath", format_error_chain(&error), advice);
 }
 
 pub(super) fn check_release(report: &mut Report, release: &str) {
@@ -79,7 +78,7 @@ pub(super) fn check_release(report: &mut Report, release: &str) {
         None => report.warn(
             "kernel",
             format!("cannot parse the kernel release {release:?}"),
-            "nothing: TCX support is detected when the program is attached",
+            "no action is needed; TCX support is detected when the program is attached",
         ),
     }
 }

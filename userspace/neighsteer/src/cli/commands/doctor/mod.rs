@@ -21,7 +21,7 @@ use crate::{
         Config, Connection, HostConfig, NodeMode,
         api::agent_status::AgentStatus,
         api::socket::{Command, ControlError, request_as},
-        chain,
+        format_error_chain,
         model::Model,
         observed_interfaces,
     },
@@ -61,27 +61,23 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     kernel::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
     table_sizes::check_kernel(&mut report);
     let state_dir = &settings.state.state_dir;
-    let agent = request_as(state_dir, Command::Status).await;
+    let status_reply = request_as(state_dir, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
         check_interfaces(&mut report, &connection.host);
     } else {
         let steering_gate = settings.gates().is_ok_and(Gates::steering);
         let expected = ExpectedSteering {
-            steering: running_agent::expects_steering(&agent, state_dir, steering_gate),
-            is_running: !matches!(agent, Err(ControlError::Connect { .. })),
+            steering: running_agent::expects_steering(&status_reply, state_dir, steering_gate),
+            is_agent_running: !matches!(status_reply, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
-        let model = check_ovs_and_ovn(
-            &mut report,
-            config.as_ref(),
-            agent.as_ref().ok(),
-            &connection,
-            expected,
-        )
-        .await;
+        let status = status_reply.as_ref().ok();
+        let model =
+            check_ovs_and_ovn(&mut report, config.as_ref(), status, &connection, expected).await;
         let node_config = settings.node_config();
         let masquerade_subnets = nodes::check(&mut report, &node_config, model.as_ref()).await;
         if let Some(model) = &model {
+            // Add the masquerade subnets that the node check found to the configured ones.
             let masquerade = node_config
                 .settings
                 .masquerade
@@ -89,9 +85,9 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
         }
     }
-    running_agent::check(&mut report, &agent, settings);
+    running_agent::check(&mut report, &status_reply, settings);
     report.print(output)?;
-    Ok(Finding::if_any(report.has_errors()))
+    Ok(Finding::found_if(report.has_errors()))
 }
 
 /// Validates the agent's settings, then reports the node mode and whether steering is enabled.
@@ -105,7 +101,7 @@ fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> 
         ),
         Ok(false) => report.ok("gates", "off: with these settings the agent observes"),
         Err(error) => {
-            let advice = "change the flags: the agent does not start with them";
+            let advice = "correct the flags, or the agent will refuse to start";
             report.error("flags", format!("{error:#}"), advice);
         }
     }
@@ -115,7 +111,7 @@ fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> 
             "mode",
             "dpu: IPv4 and ARP only. OVN-Kubernetes' gateway on a DPU has no IPv6 address: the \
              agent installs no flows for NDP and mirrors no IPv6 bindings",
-            "nothing, unless followers must reach IPv6 neighbours",
+            "no action is needed unless followers must reach IPv6 neighbours",
         ),
         NodeMode::DpuHost => report.ok(
             "mode",
@@ -128,7 +124,13 @@ fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> 
 fn check_interfaces(report: &mut Report, host: &HostConfig) {
     let names = match observed_interfaces(host) {
         Ok(names) => names,
-        Err(error) => return report.error("interface", chain(&*error), "use --host-interface"),
+        Err(error) => {
+            return report.error(
+                "interface",
+                format_error_chain(&*error),
+                "use --host-interface",
+            );
+        }
     };
     for name in names {
         match nix::net::if_::if_nametoindex(&*name) {
@@ -136,7 +138,8 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
             Err(_) => report.warn(
                 "interface",
                 format!("{name} does not exist yet"),
-                "nothing if it appears later, since the agent then attaches to it; otherwise correct --host-interface",
+                "correct --host-interface if the name is wrong; otherwise the agent will attach \
+                 to the interface when it appears",
             ),
         }
     }
@@ -168,15 +171,10 @@ async fn check_ovs_and_ovn(
     table_sizes::check_bridges(report, connection, &model).await;
     if let Some(config) = config {
         mirror::check_release(report, &dry_run::planned_mirror_mode(config, &model));
-    }
-    if let Some(config) = config
-        && config.gates.steering()
-    {
-        mirror::check(
-            report,
-            &dry_run::planned_mirror_mode(config, &model),
-            &model,
-        );
+        if config.gates.steering() {
+            let mirror_mode = dry_run::planned_mirror_mode(config, &model);
+            mirror::check(report, &mirror_mode, &model);
+        }
     }
     Some(model)
 }
@@ -192,29 +190,34 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
                 model = Some(model_so_far);
             }
             Err(error) => {
-                let advice = match database {
-                    Database::OpenVSwitch => {
-                        "check that ovsdb-server runs and answers, or correct --ovs-db"
-                    }
-                    Database::Northbound => {
-                        "check that this zone's northbound database runs and answers, or correct --ovn-nb"
-                    }
-                    Database::Southbound => {
-                        "check that this zone's southbound database runs and answers, or correct --ovn-sb"
-                    }
-                };
-                report.unreachable(name, error.as_ref(), advice);
-                // The later databases cannot be read without this one.
-                for later in live::DATABASES
-                    .into_iter()
-                    .filter(|later| *later > database)
-                {
-                    let found = format!("not checked, because {name} does not answer");
-                    report.warn(later.name(), found, format!("repair {name} first"));
-                }
+                report.unreachable(name, error.as_ref(), connection_advice(database));
+                report_skipped_databases(report, database);
                 return None;
             }
         }
     }
     model
+}
+
+const fn connection_advice(database: Database) -> &'static str {
+    match database {
+        Database::OpenVSwitch => "check that ovsdb-server is responding, or correct --ovs-db",
+        Database::Northbound => {
+            "check that this zone's northbound database is responding, or correct --ovn-nb"
+        }
+        Database::Southbound => {
+            "check that this zone's southbound database is responding, or correct --ovn-sb"
+        }
+    }
+}
+
+/// Warns about the databases that come after `failed`, since they cannot be read without it.
+fn report_skipped_databases(report: &mut Report, failed: Database) {
+    let name = failed.name();
+    for database in live::DATABASES {
+        if database > failed {
+            let found = format!("not checked, because {name} does not answer");
+            report.warn(database.name(), found, format!("repair {name} first"));
+        }
+    }
 }

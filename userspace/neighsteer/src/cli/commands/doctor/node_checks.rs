@@ -42,8 +42,8 @@ pub(super) async fn check_controller(report: &mut Report, connection: &Connectio
     }
 }
 
-/// Checks a bridge's flows and resubmits, and reports its verdict. `will_steer` means that an agent
-/// with these settings is about to replace the current ARP and NDP paths.
+/// Checks the flows and resubmits of the bridge in `subject`, and reports its verdict. `will_steer`
+/// means that an agent with these settings is about to replace the current ARP and NDP paths.
 pub(super) async fn check_bridge(
     report: &mut Report,
     connection: &Connection,
@@ -74,14 +74,14 @@ pub(super) async fn check_bridge(
 
     // The resubmit limit (`LookupLimit`) has its own check below.
     for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
-        let found = format!("{}; {}", fault.what, fault.effect);
+        let description = format!("{}; {}", fault.what, fault.effect);
         // Only warn if steering may fix the fault, or ovnkube-node has yet to install its flows.
         let may_be_temporary =
             will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows));
         if may_be_temporary {
-            report.warn(&check, found, &fault.advice);
+            report.warn(&check, description, &fault.advice);
         } else {
-            report.error(&check, found, &fault.advice);
+            report.error(&check, description, &fault.advice);
         }
     }
     if let Some(note) = traces.untraced_followers(&subject.group) {
@@ -96,15 +96,17 @@ pub(super) async fn check_bridge(
     }
 
     // Decide from the bridge's load whether it needs steering.
-    let load = Load {
-        setup: needs::read(connection)
-            .await
-            .setup_for_bridge(&subject.group),
+    let setup = needs::read(connection)
+        .await
+        .setup_for_bridge(&subject.group);
+    let bridge_load = Load {
+        setup,
         ..load(subject, &traces)
     };
     let check = format!("verdict on {bridge}");
-    let verdict = load.need();
-    if verdict.answer == Answer::Yes && !will_steer {
+    let verdict = bridge_load.need();
+    let needs_steering = verdict.answer == Answer::Yes;
+    if needs_steering && !will_steer {
         report.warn(check, verdict, "start the agent with --steer");
     } else {
         report.ok(check, verdict);

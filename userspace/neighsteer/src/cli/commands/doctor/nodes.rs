@@ -2,10 +2,10 @@
 
 use super::report::Report;
 use crate::{
-    agent::{NodeConfig, api::problems::ADD_OWN_NODE, chain, model::Model},
-    cli::{client::node_objects::inventory, commands::plural::count},
+    agent::{NodeConfig, api::problems::ADD_OWN_NODE, format_error_chain, model::Model},
+    cli::{client::node_objects::read_inventory, commands::plural::count},
     sources::SourceConfig,
-    statics::{OwnNode, Warning, own_node, wanted},
+    statics::{self, OwnNode, Warning},
     topology::Prefix,
 };
 
@@ -27,10 +27,10 @@ pub(super) async fn check(
             "check --kubeconfig, and that the account may list nodes and uplinkstates"
         }
     };
-    let (inventory, skipped_objects) = match inventory(source).await {
+    let (inventory, skipped_objects) = match read_inventory(source).await {
         Ok(inventory) => inventory,
         Err(error) => {
-            report.error("nodes", chain(error.as_ref()), advice);
+            report.error("nodes", format_error_chain(error.as_ref()), advice);
             return None;
         }
     };
@@ -51,13 +51,16 @@ pub(super) async fn check(
         name: model.node_name(config.name.as_deref()),
         masquerade: &config.settings.masquerade,
     };
-    let bindings = wanted(
+    let static_bindings = statics::wanted(
         Some(&inventory),
         model.local_routers(),
         model.topology(),
         local_node,
     );
-    for warning in bindings.into_iter().flat_map(|bindings| bindings.warnings) {
+    for warning in static_bindings
+        .into_iter()
+        .flat_map(|bindings| bindings.warnings)
+    {
         let advice = match &warning {
             Warning::OwnNodeUnknown => {
                 let chassis = model.topology().chassis.as_deref().unwrap_or_default();
@@ -67,6 +70,6 @@ pub(super) async fn check(
         };
         report.warn("nodes", warning, advice);
     }
-    let name = own_node(&inventory, model.topology(), local_node.name)?;
-    Some(inventory.nodes.get(name)?.masquerade.clone())
+    let local_name = statics::own_node(&inventory, model.topology(), local_node.name)?;
+    Some(inventory.nodes.get(local_name)?.masquerade.clone())
 }

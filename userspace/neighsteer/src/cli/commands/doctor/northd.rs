@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::report::Report;
 use crate::{
-    agent::{Connection, chain, model::Model, monitor::daemons::ovn_directories},
+    agent::{Connection, format_error_chain, model::Model, monitor::daemons::ovn_directories},
     cli::client::live,
     openflow::unixctl::{UnixCtl, UnixCtlError},
     rows::StringMap,
@@ -57,13 +57,13 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
             let names = directories
                 .iter()
                 .map(|directory| directory.display().to_string());
-            let found = format!(
+            let problem = format!(
                 "its state is not known: it has no pid file in {}, and there is no recent \
                  northbound change to check it against",
                 names.collect::<Vec<_>>().join(" or ")
             );
             let advice = "run `ovn-appctl -t ovn-northd status` in its container or on its host";
-            report.warn(DAEMON, found, advice);
+            report.warn(DAEMON, problem, advice);
         }
     }
 }
@@ -102,7 +102,7 @@ fn from_status(status: Result<String, UnixCtlError>) -> NorthdHealth {
         Err(UnixCtlError::SocketMissing { socket }) => {
             NorthdHealth::Unhealthy(format!("no control socket at {}", socket.display()))
         }
-        Err(error) => NorthdHealth::Unhealthy(chain(&error)),
+        Err(error) => NorthdHealth::Unhealthy(format_error_chain(&error)),
     }
 }
 

@@ -8,7 +8,7 @@ use std::{error::Error, fmt::Display, io, iter::successors};
 pub(super) use neighsteer_contract::doctor::Verdict;
 use serde::Serialize;
 
-use crate::{agent::chain, cli::output::print::Output};
+use crate::{agent::format_error_chain, cli::output::print::Output};
 
 type Check = neighsteer_contract::doctor::Check<String>;
 
@@ -48,7 +48,7 @@ impl Report {
         } else {
             advice
         };
-        self.error(check, chain(error), advice);
+        self.error(check, format_error_chain(error), advice);
     }
 
     fn add(

@@ -9,7 +9,7 @@ use super::report::Report;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, problems::problems, socket::ControlError},
-        chain,
+        format_error_chain,
         process::lock,
         state::StateFile,
     },
@@ -39,39 +39,24 @@ pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentS
         Ok(status) => return check_status(report, status, settings),
         Err(error) => error,
     };
-    let found = chain(error);
+    let message = format_error_chain(error);
     match error {
         ControlError::Connect { path, source } => {
-            let found = format!("no agent answers on {}: {source}", path.display());
+            let message = format!("no agent answers on {}: {source}", path.display());
             report.warn(
                 "agent",
-                found,
+                message,
                 "start `neighsteer agent`, or correct --state-dir",
             );
-            match StateFile::open(directory) {
-                Ok(state) => {
-                    if let Some(damage) = state.damage() {
-                        report.warn("agent", damage, "nothing: the agent repairs it at startup");
-                    }
-                    if state.paused() {
-                        let found = "the state file records a pause, so an agent that starts does not steer";
-                        report.warn(
-                            "agent",
-                            found,
-                            "start the agent, then run `neighsteer resume`",
-                        );
-                    }
-                }
-                Err(error) => report.error("agent", chain(&error), "repair or remove that file"),
-            }
+            check_state_file(report, directory);
         }
-        ControlError::Refused { .. } => report.warn("agent", found, "see the agent's log"),
+        ControlError::Refused { .. } => report.warn("agent", message, "see the agent's log"),
         ControlError::Denied { path, source } => {
-            let found = format!(
+            let message = format!(
                 "cannot connect to the agent on {}: {source}",
                 path.display()
             );
-            report.warn("agent", found, "run this as root or as the agent's user");
+            report.warn("agent", message, "run this as root or as the agent's user");
         }
         _ => {
             // An agent is running, but gave no usable answer.
@@ -80,8 +65,31 @@ pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentS
                 .unwrap_or_default();
             let advice =
                 format!("look at its log, kill the process{pid} and start the agent again");
-            report.error("agent", found, advice);
+            report.error("agent", message, advice);
         }
+    }
+}
+
+/// Checks the state file that the next agent will start from.
+fn check_state_file(report: &mut Report, directory: &Path) {
+    let state = match StateFile::open(directory) {
+        Ok(state) => state,
+        Err(error) => {
+            return report.error(
+                "agent",
+                format_error_chain(&error),
+                "repair or remove that file",
+            );
+        }
+    };
+    if let Some(damage) = state.damage() {
+        let advice = "no action is needed; the agent will repair the file at startup";
+        report.warn("agent", damage, advice);
+    }
+    if state.paused() {
+        let message = "the state file records a pause, so the next agent will not steer";
+        let advice = "start the agent, then run `neighsteer resume`";
+        report.warn("agent", message, advice);
     }
 }
 
@@ -95,28 +103,28 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
         .is_ok_and(|gates| gates.steering() != agent_steers);
     if mode_differs {
         let mode = status.mode;
-        let found = format!("it runs in mode {mode}, but this check is for a different mode");
-        report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
+        let message = format!("it runs in mode {mode}, but the checked settings use another mode");
+        report.warn("agent", message, format!("run `doctor` with --mode {mode}"));
     }
     if gate_differs && agent_steers {
         let advice = "run `doctor` with --steer, or without flags, to check the running agent";
         report.warn(
             "agent",
-            "it steers, and this check is for an agent that observes",
+            "the running agent has steering on, but the checked settings turn it off",
             advice,
         );
     } else if gate_differs {
-        let advice = "run `doctor` without flags to check the running agent, or restart the agent with \
-             --steer";
+        let advice = "run `doctor` without flags to check the running agent, or restart the \
+             agent with --steer";
         report.warn(
             "agent",
-            "it observes, and this check is for an agent that steers",
+            "the running agent has steering off, but the checked settings turn it on",
             advice,
         );
     }
     if status.paused {
-        let found = "it is paused, and does not steer";
-        report.warn("agent", found, "run `neighsteer resume`");
+        let message = "it is paused, so it is not steering";
+        report.warn("agent", message, "run `neighsteer resume`");
     }
 
     for problem in problems(status) {
@@ -128,6 +136,15 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
             report.warn("agent", &problem.found, advice);
         }
     }
+    check_bridge_features(report, status);
+    if !mode_differs && !gate_differs {
+        report.ok("agent", "it runs; see `neighsteer status`");
+    }
+}
+
+/// Reports the state of the mirror, the shared lookup and healing (the repair of stale MAC
+/// bindings) on each bridge.
+fn check_bridge_features(report: &mut Report, status: &AgentStatus) {
     for (bridge, mirror) in &status.mirror {
         let check = format!("mirror on {bridge}");
         if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
@@ -144,11 +161,8 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
         }
     }
     for (bridge, healing) in &status.healing {
-        // Some uplinks, such as those using DPDK or offload, provide no evidence for healing. That
-        // is not a fault.
+        // Some uplinks, such as those using DPDK or offload, hide their traffic from the eBPF
+        // program, so healing is unavailable there. That is not a fault.
         report.ok(format!("healing on {bridge}"), healing.to_string());
-    }
-    if !mode_differs && !gate_differs {
-        report.ok("agent", "it runs; see `neighsteer status`");
     }
 }

@@ -7,8 +7,8 @@ use super::report::Report;
 use crate::{
     agent::{
         Connection,
-        bindings::static_rows::survey::{Survey, gates},
-        chain,
+        bindings::static_rows::survey::{Survey, read_ovnkube_steering_gates},
+        format_error_chain,
         model::Model,
         state::StateFile,
     },
@@ -31,7 +31,8 @@ pub(super) async fn check(
     let state = StateFile::open(&settings.state.state_dir);
     let recorded_ports = state.map(|state| state.static_ports()).unwrap_or_default();
     // For each bridge, whether OVN-Kubernetes' own steering feature gate is on.
-    let gates = gates(connection, model).await;
+    let gates = read_ovnkube_steering_gates(connection, model).await;
+    // Read the static bindings and work out who owns each one.
     let survey = match Survey::read(
         connection,
         model.local_routers(),
@@ -42,9 +43,19 @@ pub(super) async fn check(
     .await
     {
         Ok(survey) => survey,
-        Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),
+        Err(error) => {
+            return report.warn(
+                CHECK,
+                format_error_chain(&error),
+                "check the northbound database",
+            );
+        }
     };
 
+    check_rows(report, &survey);
+}
+
+fn check_rows(report: &mut Report, survey: &Survey) {
     // An orphan is a row whose router port has been deleted.
     let is_orphan = |row: &&StaticRow| survey.deleted_ports.contains(&row.port);
     let our_orphans: Vec<_> = survey
@@ -54,12 +65,11 @@ pub(super) async fn check(
         .filter(is_orphan)
         .collect();
     if let Some(found) = describe_orphans(&our_orphans) {
-        let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
+        let advice = "stop the agent, run `neighsteer cleanup`, then start the agent again";
         report.error(CHECK, found, advice);
     }
-    // Foreign rows are those that cannot be attributed to neighsteer.
     let (foreign_orphans, other_foreign_rows): (Vec<_>, Vec<_>) =
-        survey.unexplained().partition(is_orphan);
+        survey.rows_with_unknown_owner().partition(is_orphan);
     if let Some(found) = describe_orphans(&foreign_orphans)
         && let Some(first) = foreign_orphans.first()
     {
@@ -68,13 +78,13 @@ pub(super) async fn check(
     }
     if let Some(first) = other_foreign_rows.first() {
         let found = format!(
-            "this node's gateway routers have {} without neighsteer's mark, the first at {}: the agent \
-             neither corrects nor deletes such rows",
+            "this node's gateway routers have {} not marked as neighsteer's (the first is on \
+             port {}); the agent neither corrects nor deletes such rows",
             count(other_foreign_rows.len(), "row"),
             first.port
         );
         let advice = format!(
-            "nothing if a program needs them; otherwise {}",
+            "keep the rows if another program needs them; otherwise {}",
             removal_advice(first)
         );
         report.warn(CHECK, found, advice);
@@ -86,8 +96,8 @@ pub(super) async fn check(
 fn describe_orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(
-        "rows remain for {}, the first for {}: before OVN 25.03, northd processes no change \
-         until these rows are deleted",
+        "rows still refer to {} (the first is {}); before OVN 25.03, northd stops processing \
+         changes until these rows are deleted",
         count(ports.len(), "deleted router port"),
         ports.first()?
     ))
@@ -96,7 +106,7 @@ fn describe_orphans(rows: &[&StaticRow]) -> Option<String> {
 fn removal_advice(first: &StaticRow) -> String {
     let command = first.removal_command();
     format!(
-        "run `{command}` for that one; `{LIST_FOREIGN_ROWS_COMMAND}` prints the commands \
-         for all rows"
+        "run `{command}` to delete the first row; `{LIST_FOREIGN_ROWS_COMMAND}` prints the \
+         commands for all rows"
     )
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::report::Report;
 use crate::{
     agent::{
-        Connection, chain,
+        Connection, format_error_chain,
         model::Model,
         monitor::{fdb_size, kernel},
     },
@@ -37,7 +37,7 @@ pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, 
             && let Some(fdb) = fdb_size(&stats)
         {
             let check = format!("FDB of {}", group.bridge);
-            let capacity = fdb.most;
+            let capacity = fdb.capacity();
             let found = format!("{} of {capacity} entries (mac-table-size)", fdb.entries);
             if fdb.is_nearly_full() {
                 let advice = format!(
@@ -64,7 +64,13 @@ async fn check_bindings(
     let members = GroupMembers::for_group(group, Arc::default());
     let table = match live::binding_rows(connection, model, [&members]).await {
         Ok(rows) => BindingTable::from_rows(rows),
-        Err(error) => return report.warn(check, chain(&*error), "check the southbound database"),
+        Err(error) => {
+            return report.warn(
+                check,
+                format_error_chain(&*error),
+                "check the southbound database",
+            );
+        }
     };
     let counts = RowCounts {
         by_port: table.rows_by_port(),

@@ -63,7 +63,9 @@ fn dpu_warns_about_ipv6_and_dpu_host_rejects_steering() {
 }
 
 fn group() -> BridgeGroup {
-    let node = Node::with_two_followers(|_| (), []);
+    let leave_unchanged = |_: &mut crate::fixtures::Network| {};
+    let secondary_networks = [];
+    let node = Node::with_two_followers(leave_unchanged, secondary_networks);
     node.topology().group("breth0").unwrap().clone()
 }
 
@@ -89,11 +91,11 @@ fn steering_verdict_depends_on_flow_owner() {
     let ours = format!("{}", crate::plan::COOKIE);
     let stopped_observer = ExpectedSteering {
         steering: false,
-        is_running: false,
+        is_agent_running: false,
         install: Install::Overlay,
     };
     let running_observer = ExpectedSteering {
-        is_running: true,
+        is_agent_running: true,
         ..stopped_observer
     };
     let stopped_steerer = ExpectedSteering {
@@ -101,7 +103,7 @@ fn steering_verdict_depends_on_flow_owner() {
         ..stopped_observer
     };
     let running_steerer = ExpectedSteering {
-        is_running: true,
+        is_agent_running: true,
         ..stopped_steerer
     };
     for (flows, expected, verdict) in [
@@ -166,7 +168,10 @@ fn text_and_json_include_verdict_finding_and_advice() {
     let mut report = Report::default();
     report.ok("kernel", "6.12.9: TCX");
     report.error("bpffs", "none", "mount it");
-    let printed = |format| printed_as(format, |output| report.print(output)).1;
+    let printed = |format| {
+        let (_, text) = printed_as(format, |output| report.print(output));
+        text
+    };
     assert_eq!(
         printed(Format::Text),
         "ok      kernel: 6.12.9: TCX\nerror   bpffs: none; to do: mount it\n"

@@ -12,14 +12,14 @@ use serde::Serialize;
 use self::shared_lookup::LookupFlows;
 use super::{audit::select_groups, plural::count};
 use crate::{
-    agent::{chain, monitor::switch::integration_bridge},
+    agent::{format_error_chain, monitor::switch::integration_bridge},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, print::Output},
     },
     openflow::{Flow, FlowChanges, InstalledFlow, Switch, SwitchError},
-    plan::{COOKIE, Gates, Install, ManagerSigns, diff, plan},
+    plan::{COOKIE, Gates, Install, ManagerBehaviours, diff, plan},
     topology::BridgeGroup,
 };
 
@@ -38,12 +38,13 @@ pub struct FlowsArgs {
     /// bridge as comments]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
-    /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows,
-    /// for bridges that ovnkube-node does not manage
+    /// Which flows to print. Use overlay for the steering flows that take priority over those of
+    /// ovnkube-node. Use complete for all ARP and NDP flows, on
+    /// bridges that ovnkube-node does not manage
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
-    /// Compare with the installed flows: + is missing, - is not wanted, ! belongs to another
-    /// program and has the match and priority of a desired flow
+    /// Compare with the installed flows. Missing flows are marked with +, and unwanted ones with -.
+    /// Another program's flow is marked with ! if it has the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
     #[command(flatten)]
@@ -88,7 +89,7 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
                 Ok(lookup) if lookup.is_empty() => {}
                 Ok(lookup) => entry.shared_lookup = Some(lookup),
                 Err(error) => {
-                    tracing::warn!(error = %chain(&*error), "the flows of the shared lookup are not shown")
+                    tracing::warn!(error = %format_error_chain(&*error), "the flows of the shared lookup are not shown")
                 }
             }
         }
@@ -121,7 +122,7 @@ async fn plan_bridges(
             result => result?,
         };
         // Adapt the plan to ovnkube-node's installed flows, which also reveal service addresses.
-        let plan = plan.adapted_to(&ManagerSigns::from_flows(&installed));
+        let plan = plan.adapted_to(&ManagerBehaviours::from_flows(&installed));
         let flows = plan.service_flows(&installed).appended_to(&plan.flows);
         bridges.push(BridgeFlows {
             changes: compare.then(|| diff(&flows, &installed)),
@@ -145,7 +146,7 @@ fn show(bridges: &[BridgeFlows], output: &mut Output<'_>) -> anyhow::Result<Find
         .iter()
         .filter_map(|bridge| bridge.changes.as_ref())
         .any(|changes| !changes.is_empty() || !changes.foreign.is_empty());
-    Ok(Finding::if_any(differs))
+    Ok(Finding::found_if(differs))
 }
 
 /// Prints the desired flows or the diff for one bridge. Comments start with `#` so that the plain

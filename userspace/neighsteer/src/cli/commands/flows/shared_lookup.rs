@@ -45,11 +45,11 @@ impl LookupFlows {
         Ok(Self::new(bridge, planned))
     }
 
-    fn new(bridge: Arc<str>, parts: FlowsAndMeters) -> Self {
+    fn new(bridge: Arc<str>, planned: FlowsAndMeters) -> Self {
         Self {
             bridge,
-            flows: parts.flows,
-            meters: parts.meters,
+            flows: planned.flows,
+            meters: planned.meters,
             changes: None,
         }
     }
@@ -85,22 +85,22 @@ impl LookupFlows {
     }
 }
 
-/// Prints only the integration bridge. If `compare` is set, returns [`Finding::Found`] when the
+/// Prints only the integration bridge. If `show_diff` is set, returns [`Finding::Found`] when the
 /// installed flows differ.
 pub(super) async fn show(
     switch: &Switch,
     model: &Model,
-    compare: bool,
+    show_diff: bool,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let bridge = integration_bridge(model.rows());
     let mut planned = plan(switch, model, &select_groups(model.topology(), None)?).await?;
     let mut changes = None;
-    if compare {
+    if show_diff {
         let installed = FlowsAndMeters::installed(switch, &bridge).await?;
-        // Only the agent can plan the flows that override a source's MAC, so accept those as
-        // installed.
-        planned.copy_exceptions_from(&installed);
+        // Only the agent can plan the flows that override a source's MAC, so copy the installed
+        // ones into the plan to keep them out of the diff.
+        planned.copy_mac_overrides_from(&installed);
         changes = Some(FlowChanges {
             delete: installed.without(&planned).flows,
             add: planned.without(&installed).flows,
@@ -113,7 +113,7 @@ pub(super) async fn show(
         ..LookupFlows::new(bridge, planned)
     };
     output.report(&[&lookup], |output| lookup.print("", output))?;
-    Ok(Finding::if_any(differs))
+    Ok(Finding::found_if(differs))
 }
 
 async fn plan(

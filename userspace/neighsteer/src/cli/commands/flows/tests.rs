@@ -7,16 +7,35 @@ use crate::{
     openflow::parse_dump,
 };
 
-async fn list_flows(format: Format, installed: &str) -> (bool, String) {
-    run_flows(false, format, installed).await
+/// The flow dump of an empty bridge.
+const NO_FLOWS: &str = "";
+const OVNKUBE_COOKIE: &str = "0xdeff105";
+
+/// The result of running the command.
+struct Outcome {
+    /// Whether the command reported a difference from the installed flows.
+    differs: bool,
+    text: String,
 }
 
-async fn diff_flows(format: Format, installed: &str) -> (bool, String) {
-    run_flows(true, format, installed).await
+async fn list_flows(format: Format, installed: &str) -> Outcome {
+    let compare = false;
+    run_flows(compare, format, installed).await
 }
 
-/// Returns whether the command found a difference, and its output.
-async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, String) {
+async fn diff_flows(format: Format, installed: &str) -> Outcome {
+    let compare = true;
+    run_flows(compare, format, installed).await
+}
+
+/// Returns the lines that `flows` prints, without the heading.
+async fn desired_flows() -> Vec<String> {
+    let text = list_flows(Format::Text, NO_FLOWS).await.text;
+    text.lines().skip(1).map(str::to_owned).collect()
+}
+
+/// Runs `flows` on a bridge whose flow dump is `installed`. `compare` stands for `--diff`.
+async fn run_flows(compare: bool, format: Format, installed: &str) -> Outcome {
     let topology = Node::new(&[Network::default_network()]).topology();
     let groups = select_groups(&topology, None).unwrap();
     let installed = parse_dump(installed).unwrap();
@@ -26,46 +45,46 @@ async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, Str
     let bridges = plan_bridges(&groups, Install::Overlay, compare, dump_flows).await;
     let finding = show(&bridges.unwrap(), &mut output);
     let differs = finding.unwrap() == Finding::Found;
-    (differs, String::from_utf8(bytes).unwrap())
+    let text = String::from_utf8(bytes).unwrap();
+    Outcome { differs, text }
 }
 
 /// The text output is valid input for `ovs-ofctl add-flows`.
 #[tokio::test]
-async fn flows_are_shown_as_a_file_that_ovs_ofctl_takes() {
-    let (differs, text) = list_flows(Format::Text, "").await;
+async fn text_output_uses_ovs_ofctl_syntax() {
+    let Outcome { differs, text } = list_flows(Format::Text, NO_FLOWS).await;
     assert!(!differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn flows_are_shown_as_json() {
-    let (_, text) = diff_flows(Format::Json, "").await;
+    let Outcome { text, .. } = diff_flows(Format::Json, NO_FLOWS).await;
     insta::assert_snapshot!(text);
 }
 
 /// The diff marks missing flows with `+`, unwanted ones with `-` and another program's with `!`.
 #[tokio::test]
-async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has() {
-    let (_, desired) = list_flows(Format::Text, "").await;
-    let mut installed: Vec<String> = desired.lines().skip(1).map(str::to_owned).collect();
-    // One flow is missing, one is modified, one is foreign and one is stray.
+async fn diff_lists_missing_unwanted_and_foreign_flows() {
+    let mut installed = desired_flows().await;
+    // Remove one flow, change another's action, give a third to ovnkube, and add an unwanted one.
     installed.remove(0);
     installed[0] = installed[0].replace("output:2", "output:3");
-    installed[1] = installed[1].replace("cookie=0x6e65696768737472", "cookie=0xdeff105");
+    installed[1] = installed[1].replace(&COOKIE.to_string(), OVNKUBE_COOKIE);
     installed.push(format!(
         "cookie={COOKIE}, priority=52, table=0, in_port=9, arp, actions=drop"
     ));
+    // The bridge's default flow is not ours, so the diff must ignore it.
     installed.push("cookie=0x0, priority=0, table=0, actions=NORMAL".to_owned());
-    let (differs, text) = diff_flows(Format::Text, &installed.join("\n")).await;
+    let Outcome { differs, text } = diff_flows(Format::Text, &installed.join("\n")).await;
     assert!(differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn matching_flows_produce_empty_diff() {
-    let (_, desired) = list_flows(Format::Text, "").await;
-    let installed: Vec<&str> = desired.lines().skip(1).collect();
-    let (differs, text) = diff_flows(Format::Text, &installed.join("\n")).await;
+    let installed = desired_flows().await;
+    let Outcome { differs, text } = diff_flows(Format::Text, &installed.join("\n")).await;
     assert!(!differs);
     assert!(
         text.lines().count() == 1 && text.contains("no difference"),
@@ -76,6 +95,7 @@ async fn matching_flows_produce_empty_diff() {
 #[test]
 fn missing_group_error_includes_reason() {
     let mut network = Network::default_network();
+    // OVS reports -1 for a port that has no OpenFlow number.
     network.ofport = -1;
     let topology = Node::new(&[network]).topology();
     let error = select_groups(&topology, Some("breth0")).unwrap_err();

@@ -50,7 +50,7 @@ Examples:
 pub struct StatusArgs {
     #[command(flatten)]
     state: StateArgs,
-    /// Also print the flows, the mirror's rows, the verdict's reasons and all incidents
+    /// Also print the flows, the mirror's rows, all incidents, and why a bridge needs healing or steering
     #[arg(long)]
     details: bool,
 }
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
             .await
             .unwrap_or_default();
     }
-    // While ovnkube-node is starting, faults appear among the `not_seen` notes, not as incidents.
+    // While ovnkube-node is starting, the agent reports faults as notes, not as incidents.
     let startup_faults: Vec<_> = incidents
         .not_seen
         .values()
@@ -89,7 +89,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
         Ok(())
     })?;
     let has_problems = !problems.is_empty();
-    Ok(Finding::if_any(has_problems))
+    Ok(Finding::found_if(has_problems))
 }
 
 /// Describes the agent's current activity as a phrase that completes "the agent is ...".
@@ -235,7 +235,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let lasting_note = match lasting {
         Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
         Some(Lasting::No) => Some(
-            "the flows do not last: some were removed in the past minute, and steering has a \
+            "the flows do not last: another program removed some in the past minute, and steering has a \
              short gap each time",
         ),
         Some(Lasting::Off) => Some("lasting flows are off"),
@@ -305,13 +305,13 @@ pub(super) fn describe_lookup(lookup: &shared_lookup::Status) -> String {
 fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     let mut lines: Vec<_> = mirror.mode.iter().map(describe_mode).collect();
     lines.push(format!(
-        "{} has {} for {}; together they have {}",
+        "{} has {} for {}; these routers have {} in total",
         mirror.source.as_deref().unwrap_or("the source"),
         count(mirror.bindings, "binding"),
         count(mirror.followers, "follower"),
         count(mirror.rows, "MAC_Binding row"),
     ));
-    let requests = mirror.counters.questions;
+    let requests = mirror.counters.requests();
     if requests > 0 {
         lines.push(format!(
             "followers have sent {requests} ARP requests and NS since startup, with {} currently \
@@ -322,15 +322,15 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     if let Some(lag_ms) = mirror.lag_ms {
         lines.push(format!("the followers' rows lag by {lag_ms} ms"));
     }
-    let latency = &mirror.counters.answer;
-    if let Some(median) = latency.percentile(50)
-        && let Some(p99) = latency.percentile(99)
+    let request_to_write_ms = &mirror.counters.answer;
+    if let Some(median) = request_to_write_ms.percentile(50)
+        && let Some(p99) = request_to_write_ms.percentile(99)
     {
         lines.push(format!(
             "a requested row is written within {median} ms (median) or {p99} ms (p99)"
         ));
     }
-    for flapping in &mirror.moving {
+    for flapping in mirror.flapping_neighbours() {
         let [first, second] = flapping.macs;
         lines.push(format!(
             "{} moves between {first} and {second}",
@@ -390,7 +390,7 @@ mod tests {
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
 steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (excluding fallback flows; ovs-ofctl lists a lasting flow twice), 1 no-flood port
 steering br-ex: no other program has removed these flows in the past minute
-mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
+mirror br-ex: GR_a has 1 binding for 1 follower; these routers have 2 MAC_Binding rows in total
 "
         );
     }
@@ -451,9 +451,10 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
             ))
         };
         // Older agents report no `mode`, so the problem is inferred from their other fields.
-        let with_packet_ins = json!({ "recipients": "askers" });
-        assert_eq!(problems_with(with_packet_ins), Vec::<String>::new());
-        assert_eq!(problems_with(json!({ "pinned": 0 })), Vec::<String>::new());
+        let mirrors_on_demand = json!({ "recipients": "askers" });
+        assert_eq!(problems_with(mirrors_on_demand), Vec::<String>::new());
+        let without_recipients = json!({ "pinned": 0 });
+        assert_eq!(problems_with(without_recipients), Vec::<String>::new());
         for mirror in [
             json!({ "recipients": "all", "most_neighbours": 9 }),
             json!({ "mode": { "packet_ins": false } }),

@@ -88,7 +88,7 @@ mod tests {
         let problems = problems(&status);
         assert!(problems[0].contains("no such file"), "{problems:?}");
         assert!(problems[1].contains("node a"), "{problems:?}");
-        assert!(problems[2].contains("waits for it"), "{problems:?}");
+        assert!(problems[2].contains("waiting for the lock"), "{problems:?}");
         assert_eq!(lines(&status).len(), 2);
     }
 

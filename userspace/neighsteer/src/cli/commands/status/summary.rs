@@ -223,7 +223,7 @@ fn explanation(
     let needs_healing = need.step == Step::Heal;
     let advice = if status.should_steer() {
         "see `neighsteer audit` for why the agent does not steer it"
-    } else if status.steering_gate || (needs_healing && status.paused) {
+    } else if status.paused && (status.steering_gate || needs_healing) {
         "run `neighsteer resume`"
     } else if needs_healing {
         "start the agent with --heal"

@@ -58,7 +58,7 @@ struct NodeIps {
 
 /// Prints this node's bridges and their gateway routers, followed by any skipped objects.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let caveat = "a bundle cannot show what has changed since";
+    let caveat = "a bundle cannot show what has changed since it was recorded";
     let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let model = source.model_of_every_chassis().await?;
     let status = source.query_agent::<AgentStatus>(Command::Status).await;
@@ -102,7 +102,7 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
         writeln!(output, "{}", heading(group))?;
         if let Some(path) = &group.uplink_path {
             output.lines("uplink ", [group.describe_uplink()])?;
-            output.lines("not counted: ", &path.not_counted)?;
+            output.lines("frames are not counted: ", &path.not_counted)?;
         }
         let numeric_columns = [1];
         output.table(
@@ -154,8 +154,8 @@ fn heading(group: &BridgeGroup) -> String {
         (false, false) => "no address",
     };
     let addresses = group.node_addresses.iter().map(ToString::to_string);
-    let local_port_mac = match group.other_mac {
-        Some(mac) => format!(" (its own port: {mac})"),
+    let local_port_mac = match group.mismatched_host_mac() {
+        Some(mac) => format!(" (its local port has {mac})"),
         None => String::new(),
     };
     let role = if group.is_egress_gateway {
@@ -184,7 +184,7 @@ fn member_rows(group: &BridgeGroup) -> Vec<[String; 4]> {
     };
     let mut rows: Vec<_> = group
         .ingress_ports()
-        .filter(|uplink| !group.secondary.contains(uplink))
+        .filter(|port| !group.secondary.contains(port))
         .map(|uplink| port_row("uplink", uplink))
         .collect();
     rows.extend(

@@ -12,7 +12,7 @@ use neighsteer_common::{Bytes, classify};
 use self::{frame::FrameArgs, report::Report};
 use super::audit::select_groups;
 use crate::{
-    agent::monitor::resubmits::{observe, translate},
+    agent::monitor::resubmits::{observe, trace_deliveries},
     audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
             report.print(args.all, output)
         })?;
     }
-    Ok(Finding::if_any(has_disagreements))
+    Ok(Finding::found_if(has_disagreements))
 }
 
 async fn trace(
@@ -124,7 +124,7 @@ async fn trace(
     let names = &observed.names;
     // Run `ofproto/trace`, and find the routers that receive the frame.
     let (translation, deliveries) =
-        translate(group, names, in_port, &fields, datapath, control).await?;
+        trace_deliveries(group, names, in_port, &fields, datapath, control).await?;
     let traced_frame = TracedFrame {
         group,
         in_port,
@@ -137,7 +137,7 @@ async fn trace(
         in_port: names.name(in_port),
         // Always null in JSON; kept for compatibility.
         mark: (),
-        untraced_parts: fields.unsaid.iter().map(ToString::to_string).collect(),
+        untraced_parts: fields.unparsed_parts().to_vec(),
         frame: hex(frame),
         classifier: verdict.into(),
         disagreements: disagreements(traced_frame, &translation, &deliveries),

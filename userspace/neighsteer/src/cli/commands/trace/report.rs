@@ -19,7 +19,7 @@ const OUR_TABLES: RangeInclusive<u8> = 52..=60;
 pub(super) struct Report {
     pub(super) bridge: Arc<str>,
     pub(super) in_port: Arc<str>,
-    /// Always null. Older releases supported steering by packet mark.
+    /// Always null. Kept for compatibility with older releases, which could steer by packet mark.
     pub(super) mark: (),
     /// The frame, in hex.
     pub(super) frame: String,
@@ -42,7 +42,7 @@ impl Report {
         let bridge = &self.bridge;
         let port = &self.in_port;
         let mut line = |title: &str, text: &str| writeln!(output, "{title:<12}{text}");
-        line("frame", &format!("{bytes} bytes into {bridge} by {port}"))?;
+        line("frame", &format!("{bytes} bytes into {bridge} via {port}"))?;
         if !self.untraced_parts.is_empty() {
             line("not traced", &self.untraced_parts.join("; "))?;
         }
@@ -62,7 +62,7 @@ impl Report {
         let first_flow =
             first_step.map_or_else(|| "no flow table was consulted".to_owned(), summarise_step);
         line("flow table", &first_flow)?;
-        // The resolver is the agent, which receives a router's request as a packet-in.
+        // The agent's resolver receives a router's request as a packet-in.
         if translation.ends_at_resolver() {
             line(
                 "packet-in",
@@ -121,13 +121,21 @@ impl Report {
                 Some(router) => router.to_string(),
                 None => "not one of the bridge's gateway routers".to_owned(),
             };
-            let learns = if delivery.learns { ", learns" } else { "" };
-            let cut_off = if delivery.cut_off { ", cut off" } else { "" };
+            let learns = if delivery.learns {
+                ", may learn a binding"
+            } else {
+                ""
+            };
+            let cut_off = if delivery.cut_off {
+                ", stopped at the resubmit limit"
+            } else {
+                ""
+            };
             let port = &delivery.port;
             let resubmits = delivery.lookups;
             writeln!(
                 output,
-                "  {router}: by {port}, {resubmits} resubmits{learns}{cut_off}"
+                "  {router}: via {port}, {resubmits} resubmits{learns}{cut_off}"
             )?;
         }
         Ok(())
@@ -150,7 +158,7 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let via = visit
         .in_port
         .as_deref()
-        .map_or_else(String::new, |port| format!(" by {port}"));
+        .map_or_else(String::new, |port| format!(" via {port}"));
     writeln!(output, "{indent}{}{via}", visit.bridge)?;
     for step in &visit.steps {
         // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other

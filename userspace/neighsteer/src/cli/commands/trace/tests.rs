@@ -45,12 +45,9 @@ fn report(bytes: &[u8]) -> Report {
     Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
+        // Always null in JSON; kept for compatibility.
         mark: (),
-        untraced_parts: Fields::from_frame(bytes)
-            .unsaid
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
+        untraced_parts: Fields::from_frame(bytes).unparsed_parts().to_vec(),
         frame: hex(bytes),
         classifier: verdict.into(),
         disagreements: disagreements(traced_frame, &translation, &seen_by),
@@ -68,9 +65,8 @@ fn arp_reply() -> Vec<u8> {
     args.build_frame(&group()).unwrap()
 }
 
-/// The text shows the classifier's decision, the matched flows and the receiving routers.
 #[test]
-fn the_decision_is_shown_beside_the_flows_and_who_sees_the_frame() {
+fn text_shows_decision_flows_and_receivers() {
     let report = report(&arp_reply());
     insta::assert_snapshot!(printed(|output| report.print(FIRST_BRIDGE_ONLY, output)));
 }
@@ -83,9 +79,8 @@ fn untraced_bytes_are_reported() {
     assert!(text.contains(expected), "{text}");
 }
 
-/// `--all` also prints the flows of bridges that the frame reaches through patch ports.
 #[test]
-fn the_flows_of_further_bridges_are_shown_on_demand() {
+fn all_flag_shows_flows_behind_patch_ports() {
     let report = report(&arp_reply());
     insta::assert_snapshot!(printed(|output| report.print(ALL_BRIDGES, output)));
 }
@@ -110,7 +105,7 @@ fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
         ..FrameArgs::default()
     };
     args.read()
-        .map(|frames| frames.expect("the flags describe no message"))
+        .map(|frames| frames.expect("--hex should provide the frames"))
 }
 
 #[test]

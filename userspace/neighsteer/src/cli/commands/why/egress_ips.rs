@@ -26,10 +26,10 @@ const MAX_ADDRESSES: usize = 3;
 pub(super) async fn checks(
     examiner: &Examiner<'_>,
     source_ip: Option<IpAddr>,
-    is_pod: bool,
+    is_sender_pod: bool,
 ) -> Vec<Check> {
     let status = examiner
-        .source
+        .data_source
         .query_agent::<AgentStatus>(Command::Status)
         .await;
     let Some(healing) = status
@@ -42,7 +42,7 @@ pub(super) async fn checks(
     // For a UDN, the bridge applies the EgressIP based on a packet mark, which `why` does not
     // track.
     let pod_egress_ip = source_ip
-        .filter(|source_ip| is_pod && examiner.gateway.role(*source_ip) != Role::Masquerade);
+        .filter(|source_ip| is_sender_pod && examiner.gateway.role(*source_ip) != Role::Masquerade);
     let may_be_used = |silent: &&SilentEgressIp| {
         silent.silent_ms >= MIN_SILENCE_MS
             && silent.address.is_ipv4() == examiner.query.address.is_ipv4()
@@ -55,9 +55,9 @@ pub(super) async fn checks(
         .collect()
 }
 
-/// Describes one silent EgressIP. `state` is the state of healing, in which the agent announces
-/// the address to correct a stale MAC on the next hop.
-fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
+/// Describes one silent EgressIP. The advice depends on whether healing is active, because the
+/// agent then announces the address to correct a stale MAC on the next hop.
+fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) -> Check {
     let address = silent.address;
     let label = if is_used_by_pod {
         "the pod's EgressIP"
@@ -80,7 +80,7 @@ fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
              entry on the next hop"
         )
     } else {
-        match state {
+        match healing_state {
             State::Active => format!(
                 "{likely_cause}: the agent will announce the address if the next hop answers and \
                  no other host uses it, so run this command again in a minute"
@@ -94,7 +94,8 @@ fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
             ),
         }
     };
-    let may_affect_sender = is_used_by_pod || silent.was_answered || !silent.is_announced;
+    let had_return_traffic = silent.was_answered;
+    let may_affect_sender = is_used_by_pod || had_return_traffic || !silent.is_announced;
     // `Part::Answer` is the step of `why` that covers the return path.
     if is_used_by_pod && silent.other_mac.is_some() {
         Part::Answer.failed(finding, advice)

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::{
-    frames::{Frames, match_same_flows},
+    frames::{Frames, fdb_port, match_same_flows},
     question::Query,
     record::REMOTE_ADDRESSES,
     running,
@@ -59,14 +59,19 @@ struct PathTraces {
 /// Runs the `why` checks for one gateway router, against either the live node or a bundle.
 pub(super) struct Examiner<'a> {
     pub(super) query: &'a Query,
-    /// The live node or a bundle. Not to be confused with `group.source`, the source router.
-    pub(super) source: &'a Source,
+    /// The live node or a bundle.
+    pub(super) data_source: &'a Source,
     pub(super) model: &'a Model,
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
     pub(super) router: &'a GatewayRouter,
-    /// Held from the first probe request until the routers' original MAC has been restored.
-    pub(super) probe_lock: &'a Mutex<()>,
+    /// Held while probing, so that a signal cannot end the command before it has restored the
+    /// routers' original MAC.
+    pub(super) shutdown_lock: &'a Mutex<()>,
+}
+
+fn has_static_fdb_entry(fdb: &[FdbEntry], mac: Mac) -> bool {
+    fdb.iter().any(|entry| entry.is_static && entry.mac == mac)
 }
 
 impl<'a> Examiner<'a> {
@@ -83,13 +88,13 @@ impl<'a> Examiner<'a> {
         // Read the rows and FDB first, because a probe reply would fix any stale entries.
         let fdb_before = self.fdb_entries().await?;
         let macs_before = self.learnt_macs(neighbour).await?;
-        let [learnt_mac, _] = macs_before;
+        let [learnt_mac, _source_router_mac] = macs_before;
         let shared_lookup_mac = match learnt_mac {
             Some(_) => None,
             None => self.shared_lookup_mac(neighbour).await,
         };
         let mac_rewrites =
-            running::mac_rewrites(self.source, group, neighbour, self.query.address).await;
+            running::mac_rewrites(self.data_source, group, neighbour, self.query.address).await;
         let static_binding = self.static_binding(neighbour).await?;
         let effective_static_mac = static_binding
             .filter(|row| row.overrides || learnt_mac.is_none())
@@ -97,9 +102,9 @@ impl<'a> Examiner<'a> {
         let bound_mac = effective_static_mac.or(learnt_mac).or(shared_lookup_mac);
 
         // Probe for the neighbour's real MAC, falling back to the router's bindings.
-        let probe_result = self.check_wire(neighbour, bound_mac).await?;
+        let probe_result = self.probe_if_allowed(neighbour, bound_mac).await?;
         let wire = probe_result.wire.clone();
-        let reply_frame = probe_result.reply.clone();
+        let uplink_reply = probe_result.reply.clone();
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
@@ -108,9 +113,9 @@ impl<'a> Examiner<'a> {
         let fdb_after = self.fdb_entries().await?;
         let mut tracer = self.tracer().await?;
         let frames = Frames::new(group, router, neighbour, mac, &fdb_after);
-        let fdb_port_before = Frames::new(group, router, neighbour, mac, &fdb_before).port;
+        let fdb_port_before = fdb_port(&fdb_before, mac);
         let to_port_name = |port| port_name(group, &tracer.names.name(port));
-        let agent_state = running::agent_state(self.source, group).await;
+        let agent_state = running::agent_state(self.data_source, group).await;
         // The earlier FDB port only matters if a probe may have changed it.
         let port_before = match wire {
             OnWire::Probed(_) => fdb_port_before,
@@ -133,14 +138,14 @@ impl<'a> Examiner<'a> {
             before: macs_before,
             shared: shared_lookup_mac,
             after: macs_before,
-            current_routers: routers_with_mac,
+            routers_with_current_mac: routers_with_mac,
             changed_rows: Vec::new(),
             redirected: mac_rewrites,
             port: frames.port.map(to_port_name),
             egress: Egress::default(),
             reply: ReplyPath::default(),
             port_before: port_before.map(to_port_name),
-            is_behind_uplink: reply_frame.is_some(),
+            is_behind_uplink: uplink_reply.is_some(),
             is_standing_down: agent_state.is_standing_down,
             reply_flow: None,
             is_reply_output: false,
@@ -156,7 +161,7 @@ impl<'a> Examiner<'a> {
                 &frames,
                 source_ip,
                 neighbour,
-                reply_frame,
+                uplink_reply,
                 is_bound,
             )
             .await;
@@ -169,7 +174,7 @@ impl<'a> Examiner<'a> {
         };
 
         self.record_traces(&mut evidence, traces, source_ip, &fdb_after);
-        evidence.no_flood = self.harmful_no_flood_flags(evidence.reply).await;
+        evidence.no_flood = self.blocking_no_flood_flags(evidence.reply).await;
 
         self.wait_for_learning(&mut evidence).await?;
         evidence.changed_rows = self.changed_rows(&probe_result).await?;
@@ -185,14 +190,14 @@ impl<'a> Examiner<'a> {
         frames: &Frames<'_>,
         source_ip: Option<IpAddr>,
         neighbour: IpAddr,
-        reply_frame: Option<Vec<u8>>,
+        uplink_reply: Option<Vec<u8>>,
         is_bound: bool,
     ) -> anyhow::Result<PathTraces> {
         let group = self.group;
         let packet = self
             .trace_packet(tracer, frames, source_ip, neighbour)
             .await?;
-        let reply = tracer.trace(&frames.reply(reply_frame)?).await?;
+        let reply = tracer.trace(&frames.reply(uplink_reply)?).await?;
         // Skip the request trace where possible. On an unsteered bridge it is long and rarely
         // relevant.
         let request = if is_bound && !reply.begins_with_our_flow() {
@@ -205,8 +210,8 @@ impl<'a> Examiner<'a> {
                 // The agent's resolver sends this request on the follower's behalf, along the
                 // same path as a request from the source router.
                 let source_request = tracer.trace(&frames.source_router_request()).await?;
-                // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
-                // flow blocks the source's own request.
+                // The agent's packet-out bypasses the flow tables, so if a flow blocks the
+                // source's own request, take the ports from the IP packet's trace instead.
                 let is_forwarded = source_request.has_action(|action| action == "NORMAL");
                 let trace = if is_forwarded {
                     &source_request
@@ -250,8 +255,6 @@ impl<'a> Examiner<'a> {
         let has_snat = packet.has_action(|action| action.contains("nat(src="));
         evidence.egress = Egress {
             ports: packet.external_ports(group),
-            // "Switched" means forwarded by the `NORMAL` action, which uses the FDB.
-            is_switched: packet.has_action(|action| action == "NORMAL"),
             // A masquerade address is internal to the node, so it must not leave without SNAT.
             untranslated: if has_snat {
                 None
@@ -259,24 +262,22 @@ impl<'a> Examiner<'a> {
                 source_ip.filter(is_masquerade)
             },
             request_ports,
+            ..Egress::default().with_hits_normal(packet.has_action(|action| action == "NORMAL"))
         };
         evidence.reply = ReplyPath {
             // Whether the reply reaches this router, and whether it reaches the source router.
             router: reply.reaches(router),
             source: reply.reaches(&group.source),
             is_over_limit: reply.translation.over_limit,
-            is_switched: reply.has_action(|action| action == "NORMAL"),
-            // Whether the node's MAC has a static FDB entry.
-            is_pinned: fdb
-                .iter()
-                .any(|entry| entry.is_static && entry.mac == group.bridge_mac),
+            is_pinned: has_static_fdb_entry(fdb, group.bridge_mac),
             steering: steering(&reply, request.as_ref()),
+            ..ReplyPath::default().with_hits_normal(reply.has_action(|action| action == "NORMAL"))
         };
         evidence.reply_flow = reply.deciding_flow();
-        // The "manager" is ovnkube, which owns the bridge's flows.
         evidence.is_managers_flow = reply.is_decided_by_ovnkube();
-        evidence.is_reply_output =
+        let outputs_to_router =
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
+        evidence.is_reply_output = outputs_to_router;
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
     }
 
@@ -296,13 +297,13 @@ impl<'a> Examiner<'a> {
         Ok(())
     }
 
-    /// Returns the harmful no-flood flags if they affect this router's port. Returns `None` if they
-    /// don't, or if the bundle is missing the flows or ports.
-    async fn harmful_no_flood_flags(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
+    /// Returns the no-flood flags that keep uplink traffic from this router's port. Returns `None`
+    /// if there are none, or if the bundle is missing the flows or ports.
+    async fn blocking_no_flood_flags(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
         if reply.steering != Steering::None {
             return None;
         }
-        let mut control = self.source.control().await.ok()?;
+        let mut control = self.data_source.control().await.ok()?;
         let observed = control.observe(self.group, self.model).await.ok()?;
         FollowerNoFlood::find(self.group, &observed.flows, &observed.ports)
             .filter(|flags| flags.ofports.contains(&self.router.ofport))
@@ -310,7 +311,12 @@ impl<'a> Examiner<'a> {
 
     /// The bridge's FDB entries in the gateway routers' VLAN.
     async fn fdb_entries(&self) -> anyhow::Result<Vec<FdbEntry>> {
-        let mut entries = self.source.control().await?.fdb(&self.group.bridge).await?;
+        let mut entries = self
+            .data_source
+            .control()
+            .await?
+            .fdb(&self.group.bridge)
+            .await?;
         entries.retain(|entry| entry.vlan == self.gateway.vlan());
         Ok(entries)
     }
@@ -323,7 +329,7 @@ impl<'a> Examiner<'a> {
         frames: &Frames<'_>,
     ) -> anyhow::Result<Trace> {
         let trace = tracer.trace(&frames.request()).await?;
-        if !trace.lacks_lease() || self.source.bundle().is_some() {
+        if !trace.lacks_lease() || self.data_source.bundle().is_some() {
             return Ok(trace);
         }
         sleep(MAX_LEASE_GAP).await;
@@ -340,14 +346,14 @@ impl<'a> Examiner<'a> {
         neighbour: IpAddr,
     ) -> anyhow::Result<Trace> {
         let address = self.query.address;
-        let mut trace_result = tracer.trace(&frames.packet(source_ip, address)).await;
+        let mut trace_result = tracer.trace(&frames.ping(source_ip, address)).await;
         let others = REMOTE_ADDRESSES.into_iter().chain([neighbour]);
         for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
             let is_untraced = trace_result
                 .as_ref()
                 .is_err_and(|error| error.is::<NotTraced>());
             if is_untraced && self.have_same_trace(address, other).await? {
-                trace_result = tracer.trace(&frames.packet(source_ip, other)).await;
+                trace_result = tracer.trace(&frames.ping(source_ip, other)).await;
             }
         }
         trace_result
@@ -357,9 +363,9 @@ impl<'a> Examiner<'a> {
     /// IP match on the router's bridge (and the physical bridge, if any) covers either both
     /// addresses or neither. This only inspects the flows and does not run a trace.
     async fn have_same_trace(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
-        let mut flows = self.source.flows(&self.group.bridge).await?;
+        let mut flows = self.data_source.flows(&self.group.bridge).await?;
         if let Some(bridge) = self.group.physical_bridge() {
-            flows.extend(self.source.flows(bridge).await?);
+            flows.extend(self.data_source.flows(bridge).await?);
         }
         Ok(match_same_flows(&flows, one, other))
     }
@@ -379,7 +385,7 @@ impl<'a> Examiner<'a> {
             let router = &self.router.name;
             let address = self.query.address;
             let reason_suffix = self
-                .source
+                .data_source
                 .bundle()
                 .and_then(|bundle| bundle.manifest.traces_left_out.as_ref())
                 .map(|reason| format!(" ({reason})"))
@@ -404,7 +410,10 @@ impl<'a> Examiner<'a> {
         members
             .followers
             .retain(|follower| follower.port == self.router.external_port);
-        let rows = self.source.binding_rows(self.model, [&members]).await?;
+        let rows = self
+            .data_source
+            .binding_rows(self.model, [&members])
+            .await?;
         let table = BindingTable::from_rows(rows);
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbour)))
     }
@@ -412,7 +421,7 @@ impl<'a> Examiner<'a> {
     /// Whether the router can resolve the neighbour through a learnt binding, a static binding or
     /// the shared lookup.
     pub(super) async fn has_binding(&self, neighbour: IpAddr) -> anyhow::Result<bool> {
-        let [learnt, _] = self.learnt_macs(neighbour).await?;
+        let [learnt, _source_router_mac] = self.learnt_macs(neighbour).await?;
         Ok(learnt.is_some()
             || self.static_binding(neighbour).await?.is_some()
             || self.shared_lookup_mac(neighbour).await.is_some())
@@ -420,13 +429,17 @@ impl<'a> Examiner<'a> {
 
     /// The neighbour's MAC from the shared lookup, which serves followers without their own row.
     async fn shared_lookup_mac(&self, neighbour: IpAddr) -> Option<Mac> {
-        let neighbours: Vec<_> = self.source.query_agent(Command::Neighbours).await.ok()?;
+        let neighbours: Vec<_> = self
+            .data_source
+            .query_agent(Command::Neighbours)
+            .await
+            .ok()?;
         running::shared_lookup_mac(&neighbours, self.group, self.router, neighbour)
     }
 
     async fn static_binding(&self, neighbour: IpAddr) -> anyhow::Result<Option<StaticBinding>> {
         let port = [&self.router.external_port].into_iter();
-        let rows = self.source.static_rows(self.model, port).await?;
+        let rows = self.data_source.static_rows(self.model, port).await?;
         let row = rows.iter().find(|row| row.ip == Some(neighbour));
         Ok(row.and_then(|row| {
             Some(StaticBinding {
@@ -438,7 +451,7 @@ impl<'a> Examiner<'a> {
     }
 
     pub(super) async fn tracer(&self) -> anyhow::Result<Tracer<'a>> {
-        let mut control = self.source.control().await?;
+        let mut control = self.data_source.control().await?;
         Ok(Tracer {
             group: self.group,
             names: PortNames::from_rows(self.model.rows(), &self.group.bridge),

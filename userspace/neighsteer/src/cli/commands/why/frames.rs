@@ -29,6 +29,11 @@ pub(super) struct Frames<'a> {
     pub(super) port: Option<Port>,
 }
 
+/// Looks up the port of `mac` in the FDB.
+pub(super) fn fdb_port(fdb: &[FdbEntry], mac: Option<Mac>) -> Option<Port> {
+    fdb.iter().find(|entry| Some(entry.mac) == mac)?.port
+}
+
 impl<'a> Frames<'a> {
     /// Creates a builder for a neighbour and its MAC, if known. `fdb` should contain the entries
     /// for the routers' VLAN.
@@ -39,19 +44,18 @@ impl<'a> Frames<'a> {
         mac: Option<Mac>,
         fdb: &[FdbEntry],
     ) -> Self {
-        let entry = fdb.iter().find(|entry| Some(entry.mac) == mac);
         Self {
             group,
             patch_port: Port::Number(router.ofport),
             neighbour,
             mac: mac.unwrap_or(PLACEHOLDER_MAC),
-            port: entry.and_then(|entry| entry.port),
+            port: fdb_port(fdb, mac),
         }
     }
 
     /// The router's ping to `destination`, sent to the neighbour's MAC. `source` defaults to the
     /// node's address.
-    pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
+    pub(super) fn ping(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
         let Self { group, mac, .. } = self;
         let (protocol, src_field, dst_field, echo_type) = match destination {
             IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
@@ -66,13 +70,9 @@ impl<'a> Frames<'a> {
             .map(|vlan| format!(",dl_vlan={vlan}"))
             .unwrap_or_default();
         let bridge_mac = group.bridge_mac;
-        let fields = Fields {
-            text: format!(
-                "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{dst_field}={destination},nw_ttl=63,{echo_type}"
-            ),
-            // The parts of the frame that `text` cannot express: none here.
-            unsaid: Vec::new(),
-        };
+        let fields = Fields::from_text(format!(
+            "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{dst_field}={destination},nw_ttl=63,{echo_type}"
+        ));
         (self.patch_port, fields)
     }
 

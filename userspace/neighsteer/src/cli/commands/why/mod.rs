@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         "a bundle cannot show whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, &args.connection, &args.state, caveat, output)?;
     let termination = signals::termination()?;
-    let probe_lock = Mutex::new(());
+    let shutdown_lock = Mutex::new(());
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // Let a running probe finish. Interrupting it could leave the routers pointing at a second
     // host's MAC.
@@ -108,10 +108,10 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
             () = termination => {}
             _ = hangup.recv() => {}
         }
-        probe_lock.lock().await
+        shutdown_lock.lock().await
     };
     let (report, neighbours) = tokio::select! {
-        result = examine(&args.query, &source, &probe_lock) => result?,
+        result = examine(&args.query, &source, &shutdown_lock) => result?,
         _ = interrupted => bail!("the checks were interrupted by a signal"),
     };
     output.report(&report.json(), |output| report.print(&neighbours, output))?;
@@ -157,7 +157,7 @@ pub(crate) fn run_passive(
 async fn examine(
     query: &Query,
     source: &Source,
-    probe_lock: &Mutex<()>,
+    shutdown_lock: &Mutex<()>,
 ) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = query.address;
     let is_special_address =
@@ -190,12 +190,12 @@ async fn examine(
         .with_host_addresses(source.host_addresses(&group.bridge)?);
     let examiner = Examiner {
         query,
-        source,
+        data_source: source,
         model: &model,
         group,
         gateway,
         router,
-        probe_lock,
+        shutdown_lock,
     };
 
     let route = check_route(
@@ -205,6 +205,7 @@ async fn examine(
         sender.addresses,
         address,
     );
+    let snat_address = route.source;
     let mut steps = vec![route.check.clone()];
     if sender.has_other_networks {
         let note =
@@ -223,7 +224,8 @@ async fn examine(
         };
         let wire = if route.is_by_host {
             // The host routes these packets, so the router's binding and flows don't matter.
-            let probe_result = examiner.check_wire(neighbour, None).await?;
+            let bound_mac = None;
+            let probe_result = examiner.probe_if_allowed(neighbour, bound_mac).await?;
             let mut checks = vec![probe_result.wire.check(group, gateway, neighbour)];
             checks.extend(changes_note(
                 &examiner.changed_rows(&probe_result).await?,
@@ -232,7 +234,7 @@ async fn examine(
             steps.extend(probe_result.amend_checks(checks));
             probe_result.wire
         } else {
-            let (wire, mut checks) = examiner.examine(neighbour, route.source).await?;
+            let (wire, mut checks) = examiner.examine(neighbour, snat_address).await?;
             node_checks::add_node_faults(&examiner, neighbour, &mut checks).await?;
             steps.extend(checks);
             wire
@@ -245,7 +247,7 @@ async fn examine(
             has_binding: !route.is_by_host && examiner.has_binding(neighbour).await?,
         });
         if verdict(&steps) == Outcome::Wrong {
-            let is_unanswered = wire == OnWire::Probed(Vec::new());
+            let is_unanswered = matches!(&wire, OnWire::Probed(replies) if replies.is_empty());
             if is_unanswered {
                 steps.extend(explain_dead_next_hop(
                     &northbound,
@@ -261,7 +263,7 @@ async fn examine(
     // Add findings from the running agent.
     if !hops.is_empty() && verdict(&steps) != Outcome::Wrong {
         let is_pod = !sender.addresses.is_empty();
-        steps.extend(egress_ips::checks(&examiner, route.source, is_pod).await);
+        steps.extend(egress_ips::checks(&examiner, snat_address, is_pod).await);
     }
     steps.extend(running::redirect_notes(source, group, &route.neighbors).await);
     let path = CheckedPath {

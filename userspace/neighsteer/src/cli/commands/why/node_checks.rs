@@ -2,7 +2,7 @@
 //! results for a neighbour.
 //!
 //! [`Part::Wire`] checks that the neighbour answers a probe, and [`Part::Answer`] that its reply
-//! reaches the router.
+//! reaches the router. The data comes from a `Source`: the live node or a bundle.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use neighsteer_ovn::node_checks::{Fault, port_faults};
 use super::examiner::Examiner;
 use crate::{
     cli::client::{
-        node_checks::{controller_fault, open_faults, read_subject},
+        node_checks::{controller_fault, query_open_faults, read_bridge_state},
         source::Source,
     },
     diagnosis::{
@@ -30,7 +30,7 @@ pub(super) async fn add_node_faults(
     checks: &mut Vec<Check>,
 ) -> anyhow::Result<()> {
     let Examiner {
-        source,
+        data_source: source,
         group,
         router,
         ..
@@ -38,7 +38,7 @@ pub(super) async fn add_node_faults(
     // The flows may be missing from a bundle.
     let flows = source.flows(&group.bridge).await.unwrap_or_default();
     let bridge_faults = {
-        let bridge_state = read_subject(source, group, examiner.model.rows()).await;
+        let bridge_state = read_bridge_state(source, group, examiner.model.rows()).await;
         port_faults(&bridge_state, &flows)
     };
     if !flows.is_empty()
@@ -55,7 +55,7 @@ pub(super) async fn add_node_faults(
 
     // On a steered bridge the reply trace never enters a follower, so rely on the agent's own
     // check for dropped replies.
-    let drop_fault = open_faults(source, Cause::FramesDropped)
+    let drop_fault = query_open_faults(source, Cause::FramesDropped)
         .await
         .into_iter()
         .find(|fault| {
@@ -74,7 +74,7 @@ pub(super) async fn add_node_faults(
     }
 
     // A fault in ovn-controller or in mirroring can explain a missing binding.
-    let mirror_fault = open_faults(source, Cause::NotMirrored)
+    let mirror_fault = query_open_faults(source, Cause::NotMirrored)
         .await
         .into_iter()
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
@@ -106,22 +106,26 @@ pub(super) async fn add_node_faults(
 pub(super) async fn explain_no_router(
     source: &Source,
     topology: &Topology,
-    name: &str,
+    requested_name: &str,
     error: anyhow::Error,
 ) -> anyhow::Error {
-    let faults = open_faults(source, Cause::PortMissing).await;
+    let faults = query_open_faults(source, Cause::PortMissing).await;
     let has_no_bridge = topology.groups.is_empty();
-    let matching_fault = faults
-        .iter()
-        .find(|fault| has_no_bridge || fault.networks.iter().any(|network| network == name));
-    let no_uplink = topology
+    let matching_fault = faults.iter().find(|fault| {
+        has_no_bridge
+            || fault
+                .networks
+                .iter()
+                .any(|network| network == requested_name)
+    });
+    let bridge_without_uplink = topology
         .skipped
         .iter()
         .find(|skipped| has_no_bridge && matches!(skipped.reason, SkipReason::NoUplink(_)));
     if let Some(fault) = matching_fault {
-        anyhow!("cannot check {name}: {fault}")
-    } else if let Some(bridge) = no_uplink {
-        anyhow!("cannot check {name}: bridge {bridge}")
+        anyhow!("cannot check {requested_name}: {fault}")
+    } else if let Some(skipped_bridge) = bridge_without_uplink {
+        anyhow!("cannot check {requested_name}: bridge {skipped_bridge}")
     } else if let Some(fault) = faults.first() {
         anyhow!("{error}; also, {fault}")
     } else {

@@ -1,9 +1,11 @@
 //! Probes a neighbour with ARP requests or neighbour solicitations, much like arping and ndisc6.
 //!
-//! Routers learn from the replies. If two hosts claim the address, a probe could therefore move the
-//! routers to the wrong one, so it makes sure that the MAC most routers use (the majority MAC)
-//! replies last. A surplus reply, meaning more replies than requests, distinguishes such a
-//! duplicate address from load-sharing routers, which take turns.
+//! The gateway routers learn from the replies, and keep the MAC that replied last. If two hosts
+//! claim the address, a probe could therefore switch the routers to the wrong host. To avoid this,
+//! the probe makes sure that the *majority MAC*, the one that most routers use, replies last.
+//!
+//! Hosts with a duplicate address all reply to each request, which gives *surplus* replies: more
+//! replies than requests. Load-sharing routers take turns, so each request gets only one reply.
 
 use std::{
     collections::BTreeSet,
@@ -292,7 +294,8 @@ impl<'a> Session<'a> {
                 .iter()
                 .chain(&self.majority_mac)
                 .all(|mac| repliers.contains(mac));
-            // An unanswered request from a router, the host or the agent can mask a surplus reply.
+            // The tally also counts the node's other requests. If one of those is unanswered, it
+            // cancels out a surplus reply, so also check who replied to our last request.
             let may_be_duplicate =
                 self.last_repliers.len() > 1 || (repliers.len() > 1 && tally.surplus() > 0);
             let is_conclusive = (have_bound_macs_replied || has_changed_mac) && !may_be_duplicate;
@@ -300,8 +303,8 @@ impl<'a> Session<'a> {
                 break;
             }
             self.broadcast_and_listen(EXTRA_TIMEOUT_MS)?;
-            // Every reply from a second host diverts the routers' traffic, and a slow host might
-            // not answer queued requests until after the probe has finished.
+            // Wait before sending more. A slow second host could otherwise reply after the probe
+            // has finished, and leave the routers with its MAC.
             if may_be_duplicate {
                 self.await_late_replies()?;
             }
@@ -403,8 +406,8 @@ impl<'a> Session<'a> {
         {
             self.corrections_left -= 1;
             self.send_unicast(majority_mac)?;
-            // Send a second request. OVN ignores the first reply if its flows still contain the
-            // majority MAC, and then installs the second host's MAC.
+            // OVN may not have installed the second host's MAC yet. It then ignores the reply, which
+            // seems to change nothing. Wait for it to catch up, and repeat the request.
             self.listen(LEARNING_MS)?;
             self.send_unicast(majority_mac)?;
         }

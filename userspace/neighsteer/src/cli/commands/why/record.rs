@@ -264,9 +264,10 @@ impl<'a> RecordedBridge<'a> {
                     });
                 let router_frames =
                     Frames::new(group, router, neighbour, seen_mac.or(bound_mac), &self.fdb);
+                let received_reply = None;
                 replies_and_packets.extend([
-                    router_frames.reply(None)?,
-                    router_frames.packet(source_ip, address),
+                    router_frames.reply(received_reply)?,
+                    router_frames.ping(source_ip, address),
                 ]);
                 if bound_mac.is_none() || self.has_our_flows {
                     requests.push(router_frames.request());

@@ -59,10 +59,10 @@ pub(super) async fn redirect_notes(
         .await
         .into_iter()
         .filter(|redirect| neighbours.contains(&redirect.ip));
-    let note =
+    let describe =
         |redirect| format!("traffic is redirected until no router uses an old MAC: {redirect}");
     active
-        .map(|redirect| Part::Binding.note(note(redirect)))
+        .map(|redirect| Part::Binding.note(describe(redirect)))
         .collect()
 }
 
@@ -168,7 +168,7 @@ pub(super) async fn incident_checks(source: &Source, path: CheckedPath<'_>) -> V
         .query_agent::<IncidentsAnswer>(Command::Incidents)
         .await
         .unwrap_or_default();
-    let mut checks = path.incidents(&report.open.0);
+    let mut checks = path.incidents(&report.open);
     if let Some(detection_gap) = report.not_seen.remove(&path.group.bridge) {
         checks.push(Part::Incident.note(detection_gap.to_string()));
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::frames::Frame;
 use crate::{
-    agent::monitor::resubmits::translate,
+    agent::monitor::resubmits::trace_deliveries,
     audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
     cli::client::source::Control,
     diagnosis::why::Steering,
@@ -40,7 +40,7 @@ impl Tracer<'_> {
             control,
         } = self;
         let (translation, deliveries) =
-            translate(group, names, *in_port, fields, datapath, control).await?;
+            trace_deliveries(group, names, *in_port, fields, datapath, control).await?;
         Ok(Trace {
             translation,
             deliveries,
@@ -59,9 +59,10 @@ impl Trace {
     }
 
     pub(super) fn reaches(&self, router: &GatewayRouter) -> bool {
-        self.deliveries
-            .iter()
-            .any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
+        self.deliveries.iter().any(|delivery| {
+            let hit_resubmit_limit = delivery.cut_off;
+            delivery.port == router.patch_port && !hit_resubmit_limit
+        })
     }
 
     /// Whether any matched flow on the traced bridge has an action that satisfies `predicate`.

@@ -40,9 +40,9 @@ const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep trying to restore rows while ovn-controller is busy or the meter is dropping
 /// replies.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How many consecutive clean reads (in which no row has moved to another replier) are required
-/// when we can't check whether ovn-controller is busy.
-const READS_WITHOUT_CONTROLLER: usize = 8;
+// A read is clean if no row has moved to another replier. The rows count as restored after this
+// many consecutive clean reads, depending on ovn-controller's state.
+const READS_WITH_UNKNOWN_CONTROLLER_STATE: usize = 8;
 const READS_WITH_SLOW_OR_STOPPED_CONTROLLER: usize = 2;
 const READS_WITH_PROMPT_CONTROLLER: usize = 1;
 /// Maximum number of reads while waiting for the rows to stabilise.
@@ -119,7 +119,7 @@ impl ProbeResult {
 impl Examiner<'_> {
     /// Probes the neighbour with ARP or NS, unless running with `--passive` or from a bundle.
     /// `bound_mac` is the router's current binding.
-    pub(super) async fn check_wire(
+    pub(super) async fn probe_if_allowed(
         &self,
         neighbour: IpAddr,
         bound_mac: Option<Mac>,
@@ -127,7 +127,7 @@ impl Examiner<'_> {
         let group = self.group;
         let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
-            let mac = running::last_seen_mac(self.source, group, neighbour, bound_mac).await;
+            let mac = running::last_seen_mac(self.data_source, group, neighbour, bound_mac).await;
             let wire = OnWire::NotProbed {
                 reason,
                 advice,
@@ -136,13 +136,13 @@ impl Examiner<'_> {
             Ok(ProbeResult::without_probe(neighbour, wire))
         };
         let has_other_ports = !group.secondary.is_empty() || !group.other_ports.is_empty();
-        let is_uplink_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
-        let is_passive = self.query.passive || self.source.bundle().is_some();
+        let is_uplink_down = probe::is_uplink_down(group, &self.data_source.without_carrier()?);
+        let is_passive = self.query.passive || self.data_source.bundle().is_some();
         let can_probe_other_ports = has_other_ports && !is_passive;
         if is_uplink_down && !can_probe_other_ports {
             return Ok(ProbeResult::without_probe(neighbour, OnWire::LinkDown));
         }
-        let Source::Live { connection, .. } = self.source else {
+        let Source::Live { connection, .. } = self.data_source else {
             let reason = "this is a bundle".to_owned();
             return not_probed(reason, "run this command on the node").await;
         };
@@ -153,7 +153,7 @@ impl Examiner<'_> {
             } else {
                 "run this command without --passive"
             };
-            return not_probed("--passive is given".to_owned(), advice).await;
+            return not_probed("--passive was specified".to_owned(), advice).await;
         }
 
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
@@ -168,7 +168,8 @@ impl Examiner<'_> {
             address: neighbour,
             began_ns: now_ns(),
         };
-        let _probing = self.probe_lock.lock().await;
+        // A signal must not end the command before the rows are restored.
+        let _shutdown_guard = self.shutdown_lock.lock().await;
         let mut result = match self.probe(&prober, neighbour, bound_mac, rows_before) {
             Ok(result) => result,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -197,7 +198,7 @@ impl Examiner<'_> {
             }
         }
 
-        running::report_probe(self.source, probe_report).await;
+        running::report_probe(self.data_source, probe_report).await;
         let is_restored = self.restore_rows(&prober, &result).await?;
         result.restore_failed = !is_restored;
         result.host_change = prober.host_entry.change_note(&result.macs);
@@ -308,7 +309,7 @@ impl Examiner<'_> {
             } else if was_working || state_after == DaemonState::Gone {
                 READS_WITH_SLOW_OR_STOPPED_CONTROLLER
             } else if state_after == DaemonState::Unknown {
-                READS_WITHOUT_CONTROLLER
+                READS_WITH_UNKNOWN_CONTROLLER_STATE
             } else {
                 clean_reads = 0;
                 continue;
@@ -322,7 +323,7 @@ impl Examiner<'_> {
     }
 
     async fn query_controller(&self) -> DaemonState {
-        match self.source {
+        match self.data_source {
             Source::Live { connection, .. } => controller_state(connection).await,
             Source::Recorded { .. } => DaemonState::Unknown,
         }
@@ -350,7 +351,7 @@ impl Examiner<'_> {
     }
 
     async fn router_macs(&self, neighbour: IpAddr) -> anyhow::Result<RouterMacs> {
-        let Source::Live { connection, .. } = self.source else {
+        let Source::Live { connection, .. } = self.data_source else {
             return Ok(RouterMacs::default());
         };
         let rows = live::binding_rows_for(connection, self.model, neighbour).await?;

@@ -29,6 +29,8 @@ const TARGET_MAC_OPTION: u8 = 2;
 const IPV4_MIN_HEADER_LEN: usize = 20;
 const TCP_MIN_HEADER_LEN: usize = 20;
 
+const DSCP_MASK: u8 = 0xfc;
+const ECN_MASK: u8 = 0x03;
 const IPV4_OFFSET_MASK: u16 = 0x1fff;
 const IPV4_MORE_FRAGMENTS: u16 = 0x2000;
 const IPV6_OFFSET_MASK: u16 = 0xfff8;
@@ -115,7 +117,8 @@ impl Fields {
             _ => self.parse_transport(protocol, payload),
         };
         // Padding after the IP packet also counts as unparsed.
-        Some(unparsed.unwrap_or(payload.len()) + packet.len() - length)
+        let padding = packet.len() - length;
+        Some(unparsed.unwrap_or(payload.len()) + padding)
     }
 
     pub(super) fn parse_ipv6(&mut self, packet: &[u8]) -> Option<usize> {
@@ -143,13 +146,14 @@ impl Fields {
             (_, ICMPV6) => self.parse_icmpv6(upper_layer),
             _ => self.parse_transport(protocol, upper_layer),
         };
-        Some(unparsed.unwrap_or(upper_layer.len()) + body.len() - length)
+        let padding = body.len() - length;
+        Some(unparsed.unwrap_or(upper_layer.len()) + padding)
     }
 
     fn add_ip_header_fields(&mut self, protocol: u8, class: u8, ttl: u8, fragment: &str) {
         self.add("nw_proto", protocol);
-        self.add("nw_tos", class & 0xfc);
-        self.add("nw_ecn", class & 0x03);
+        self.add("nw_tos", class & DSCP_MASK);
+        self.add("nw_ecn", class & ECN_MASK);
         self.add("nw_ttl", ttl);
         self.add("nw_frag", fragment);
     }

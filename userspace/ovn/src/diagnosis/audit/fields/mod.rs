@@ -53,17 +53,28 @@ impl Fields {
         fields
     }
 
+    /// Wraps fields that are already formatted and describe the whole frame.
+    #[must_use]
+    pub const fn from_text(text: String) -> Self {
+        Self {
+            text,
+            unsaid: Vec::new(),
+        }
+    }
+
+    /// Describes any parts of the frame that could not be expressed as fields.
+    #[must_use]
+    pub fn unparsed_parts(&self) -> &[String] {
+        &self.unsaid
+    }
+
     fn add(&mut self, name: &str, value: impl Display) {
         // Writing to a `String` cannot fail.
         let _ = write!(self.text, ",{name}={value}");
     }
 
     fn note_unparsed(&mut self, part: &str) {
-        let Self {
-            unsaid: unparsed_parts,
-            ..
-        } = self;
-        unparsed_parts.push(part.to_owned());
+        self.unsaid.push(part.to_owned());
     }
 
     /// Parses the Ethernet header and its payload. Like the parsers below, this returns the number

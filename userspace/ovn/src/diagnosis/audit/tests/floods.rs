@@ -53,18 +53,21 @@ fn missed_traffic(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
 #[test]
 fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
     // The (table, priority) of each flow that fans out.
-    let all = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
+    let fan_outs_v1_1 = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
+    // In v1.3, only unicast frames enter table 1, so its default flow floods no multicast.
+    let fan_outs_v1_3 = [(0, 110), (0, 10), (0, 0), (1, 14)];
     for (conntrack_match, expected) in [
-        (CONNTRACK_MATCH_V1_1, &all[..]),
-        (CONNTRACK_MATCH_V1_3, &all[..4]),
+        (CONNTRACK_MATCH_V1_1, &fan_outs_v1_1[..]),
+        (CONNTRACK_MATCH_V1_3, &fan_outs_v1_3[..]),
     ] {
         let bridge = legacy_bridge(conntrack_match);
         assert_eq!(bridge.fan_outs(), expected);
         let messages = bridge.messages();
-        // `NotSteered` comes first, so `messages[4]` is about the `FLOOD` flow in table 1.
+        // `NotSteered` comes first, followed by one message for each flow.
         assert_eq!(messages.len(), 1 + expected.len(), "{messages:#?}");
+        let flood_flow_message = &messages[4];
         assert!(
-            messages[4].starts_with("fan-out to 3 gateway routers"),
+            flood_flow_message.starts_with("fan-out to 3 gateway routers"),
             "{messages:#?}"
         );
         assert_eq!(missed_traffic(&bridge), None);

@@ -55,15 +55,15 @@ fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Ve
         .collect()
 }
 
-/// Each follower's rows are compared with the source's, and reported per follower.
 #[test]
-fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
+fn each_followers_rows_are_compared_with_source_rows() {
     let bridge = Bridge::steered();
     let source = &bridge.group.source;
     let [blue, green] = bridge.group.followers.as_slice() else {
         panic!("expected two followers");
     };
-    // Green lacks the first three: in flight (under 1 s), late (under 10 s) and missing.
+    // Green has no copy of the first three rows. A copy counts as in flight while the source's row
+    // is under 1 s old, as late until it is 10 s old, and as missing after that.
     let mut rows = vec![
         row(source, "172.18.0.10", CORRECT_MAC, 500),
         row(source, "172.18.0.11", CORRECT_MAC, 2_000),
@@ -115,7 +115,8 @@ fn static_node_bindings_must_match_across_followers() {
         (&blue_finding.router, blue_finding.wrong.len()),
         (&blue.name, 1)
     );
-    let [green_finding] = &audit_rows(&bridge, &source_rows, &complete[..1])[..] else {
+    let only_blue = &complete[..1];
+    let [green_finding] = &audit_rows(&bridge, &source_rows, only_blue)[..] else {
         panic!("expected exactly one finding");
     };
     assert_eq!(

@@ -32,7 +32,9 @@ pub(super) fn ofport(number: u16) -> OfPort {
 
 /// Returns feature gates that enable all steering.
 fn all_gates() -> Gates {
-    Gates::new(true, true).unwrap()
+    let network_segmentation = true;
+    let disable_udn_arp_ndp_flood = true;
+    Gates::new(network_segmentation, disable_udn_arp_ndp_flood).unwrap()
 }
 
 impl Bridge {
@@ -96,7 +98,7 @@ impl Bridge {
     }
 
     /// Removes all flows except the steering flows.
-    pub(super) fn keep_steering(&mut self) {
+    pub(super) fn remove_non_steering_flows(&mut self) {
         let flows = &mut self.observed.flows;
         flows.retain(|installed| crate::steering::plan::is_steering(&installed.flow));
     }

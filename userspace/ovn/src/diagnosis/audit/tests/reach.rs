@@ -149,7 +149,7 @@ fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
         );
         let unicast = fan_out(&bridge, UNICAST);
         assert_eq!((unicast.outputs, unicast.routers), (3, 3));
-        // NDP to the shared address is diverted to conntrack before it reaches this flow.
+        // NDP to the bridge's MAC is diverted to conntrack before it reaches this flow.
         assert_eq!(unicast.traffic, [TrafficKind::UnicastArp].into());
         for port in ["eth0", "breth0", "patch-breth0_node-1-to-br-int"] {
             assert!(unicast.in_ports.contains(port), "{unicast}");
@@ -162,7 +162,7 @@ fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
 #[test]
 fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
     let mut bridge = Bridge::steered();
-    bridge.keep_steering();
+    bridge.remove_non_steering_flows();
     bridge.install(&ovnkube_flows(ANY_VLAN, Order::FloodFirst));
     bridge.install("priority=0, actions=NORMAL");
     assert_eq!(
@@ -291,7 +291,7 @@ fn service_bypass_outranks_steering_and_fans_out() {
 fn shadowing_requires_full_overlap() {
     let fan_out =
         "priority=30, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, actions=output:3,output:4";
-    for (above, shadows) in [
+    for (other_flow, shadows) in [
         ("priority=31, arp, actions=NORMAL", true),
         ("priority=31, in_port=1, actions=NORMAL", true),
         (
@@ -313,9 +313,9 @@ fn shadowing_requires_full_overlap() {
     ] {
         let mut bridge = Bridge::steered();
         bridge.install(fan_out);
-        bridge.install(above);
+        bridge.install(other_flow);
         let expected = if shadows { vec![] } else { vec![(0, 30)] };
-        assert_eq!(bridge.fan_outs(), expected, "below {above}");
+        assert_eq!(bridge.fan_outs(), expected, "with {other_flow}");
     }
 }
 

@@ -18,9 +18,10 @@ fn correctly_configured_bridge_passes() {
 
 #[test]
 fn steering_installed_by_manager_passes() {
+    let ovnkube_cookie = crate::openflow::Cookie(0xdeff105);
     let mut bridge = Bridge::steered();
     for installed in &mut bridge.observed.flows {
-        installed.flow.cookie = crate::openflow::Cookie(0xdeff105);
+        installed.flow.cookie = ovnkube_cookie;
     }
     bridge
         .observed
@@ -60,8 +61,10 @@ fn missing_modified_or_stray_resolver_flow_is_reported() {
 #[test]
 fn older_release_only_fans_out_services_and_internal_arp() {
     // The third node has a VLAN, so the host's untagged frames do not match the fan-out.
-    for ((node, old_flows), host_arp_fans_out) in
-        Recorded::UPGRADED.into_iter().zip([true, true, false])
+    let host_arp_fans_out_by_node = [true, true, false];
+    for ((node, old_flows), host_arp_fans_out) in Recorded::UPGRADED
+        .into_iter()
+        .zip(host_arp_fans_out_by_node)
     {
         let group = &node.topology().groups[0];
         let plan = plan(group, all_gates(), Install::Complete);
@@ -100,7 +103,8 @@ fn each_missing_flow_is_named() {
 #[test]
 fn steering_to_follower_is_reported_as_wrong_source() {
     let mut bridge = Bridge::steered();
-    bridge.observed.flows.remove(0);
+    let arp_steering_flow_index = 0;
+    bridge.observed.flows.remove(arp_steering_flow_index);
     bridge.install(&format!(
         "cookie=0x1, priority=52, in_port=1, arp, dl_dst={BRIDGE_MAC}, actions=output:4,NORMAL"
     ));
@@ -149,7 +153,7 @@ fn flow_for_removed_port_is_stray_only_with_our_cookie() {
 
 /// Inverts every no-flood flag and removes one follower port, to trigger each port finding.
 #[test]
-fn no_flood_is_wanted_on_followers_and_on_nobody_else() {
+fn no_flood_is_expected_only_on_followers() {
     let mut bridge = Bridge::with_secondary_ports(&[7]);
     for port in &mut bridge.observed.ports {
         port.no_flood = !port.no_flood;
@@ -213,7 +217,9 @@ fn router_mac_mismatch_is_reported_even_when_unsteered() {
 #[test]
 fn bridge_mac_mismatch_is_reported_once_with_advice() {
     let mut bridge = Bridge::steered();
-    bridge.group.other_mac = "02:42:ac:12:00:77".parse().ok();
+    bridge
+        .group
+        .set_mismatched_host_mac("02:42:ac:12:00:77".parse().ok());
     let messages = bridge.messages();
     assert_eq!(messages.len(), 1, "{messages:?}");
     assert!(
@@ -249,6 +255,7 @@ fn exceeding_resubmit_limit_is_reported() {
     ));
 }
 
+/// Builds a trace in which the frame reaches `routers` routers, none of which is the source.
 fn trace_missing_source(frame: TrafficKind, routers: usize) -> Lookups {
     Lookups {
         source: false,
@@ -256,6 +263,7 @@ fn trace_missing_source(frame: TrafficKind, routers: usize) -> Lookups {
     }
 }
 
+/// Builds a trace in which the frame reaches `routers` routers, including the source.
 fn trace_reaching_source(frame: TrafficKind, routers: usize) -> Lookups {
     Lookups {
         frame,
@@ -265,6 +273,9 @@ fn trace_reaching_source(frame: TrafficKind, routers: usize) -> Lookups {
         source: true,
     }
 }
+
+const SEEN_BY_SOURCE: bool = true;
+const NOT_SEEN_BY_SOURCE: bool = false;
 
 #[test]
 fn wrong_receivers_are_reported_despite_correct_flows() {
@@ -282,17 +293,17 @@ fn wrong_receivers_are_reported_despite_correct_flows() {
         [
             Finding::WrongReceivers {
                 frame: TrafficKind::UnicastArp,
-                is_seen: false,
+                is_seen: NOT_SEEN_BY_SOURCE,
                 followers: 0
             },
             Finding::WrongReceivers {
                 frame: TrafficKind::UnicastNa,
-                is_seen: true,
+                is_seen: SEEN_BY_SOURCE,
                 followers: 2
             },
             Finding::WrongReceivers {
                 frame: TrafficKind::MulticastNa,
-                is_seen: false,
+                is_seen: NOT_SEEN_BY_SOURCE,
                 followers: 1
             },
         ]

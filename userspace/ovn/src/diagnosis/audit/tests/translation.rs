@@ -14,6 +14,9 @@ use crate::{
 const TWO_ROUTERS: &str = include_str!("two_routers.txt");
 const UPLINK_PORT: u16 = 1;
 const FOLLOWER_PORT: u16 = 3;
+// Values for `TracedFrame::is_tagged`.
+const TAGGED: bool = true;
+const UNTAGGED: bool = false;
 
 #[test]
 fn trace_is_parsed_per_bridge() {
@@ -255,8 +258,8 @@ fn tagged_frame_may_miss_source_without_gateway_vlan() {
         };
         disagreements(frame, &translation, &[])
     };
-    assert_eq!(compare(&bridge, false), [Disagreement::NotSeenBySource]);
-    assert_eq!(compare(&bridge, true), []);
+    assert_eq!(compare(&bridge, UNTAGGED), [Disagreement::NotSeenBySource]);
+    assert_eq!(compare(&bridge, TAGGED), []);
     bridge.group.gateway_vlan = Some(7);
-    assert_eq!(compare(&bridge, true), [Disagreement::NotSeenBySource]);
+    assert_eq!(compare(&bridge, TAGGED), [Disagreement::NotSeenBySource]);
 }

@@ -46,7 +46,8 @@ fn bindings_expose_only_newest_row_per_current_router() {
         segment.mirror.upsert(row, segment.now);
     }
     let mut table = BindingTable::from_rows(rows);
-    table.ports.insert(Arc::clone(&source.external_port));
+    let fully_loaded_ports = &mut table.ports;
+    fully_loaded_ports.insert(Arc::clone(&source.external_port));
     let address = ip("fd00::9");
     for bindings in [
         Bindings::from(&segment.mirror),
@@ -101,9 +102,9 @@ fn fully_redirected_stale_rows_are_not_reported() {
             to: MAC_B,
             routed: routed.iter().copied().collect(),
         });
-        let during_redirect = segment.run_readings(5).len();
+        let during_redirect = segment.advance_periods(5).len();
         segment.redirects.clear();
-        segment.run_readings(1);
+        segment.advance_periods(1);
         assert_eq!(segment.first_open().cause, Cause::OldMac);
         during_redirect
     };
@@ -119,7 +120,7 @@ fn redirect_started_after_counter_reading_is_not_reported() {
     let mut segment = Segment::new();
     segment.add_bindings("172.18.0.9", MAC_A, ALL_ROUTERS);
     segment.reply("172.18.0.9", MAC_A);
-    segment.run_readings(5);
+    segment.advance_periods(5);
 
     // B's announcement has started a redirect, but only the next reading will count the frame.
     segment.redirects.push(Redirect {
@@ -128,7 +129,7 @@ fn redirect_started_after_counter_reading_is_not_reported() {
         to: MAC_B,
         routed: [].into(),
     });
-    assert_eq!(segment.run_readings(1), []);
+    assert_eq!(segment.advance_periods(1), []);
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn row_written_after_counter_reading_is_judged_at_next_reading() {
     let mut segment = Segment::new();
     for mac in [MAC_A, MAC_B] {
         segment.reply("172.18.0.9", mac);
-        segment.run_readings(5);
+        segment.advance_periods(5);
     }
 
     // The source learns A between the next reading and its diagnosis, as in a failback.
@@ -148,10 +149,10 @@ fn row_written_after_counter_reading_is_judged_at_next_reading() {
         ..row(1, &segment.group.source, "172.18.0.9", MAC_A)
     };
     segment.mirror.upsert(&late_row, segment.now);
-    assert_eq!(segment.run_readings(1), []);
+    assert_eq!(segment.advance_periods(1), []);
 
     // The following reading still has no frame from A, so the row is wrong.
-    segment.run_readings(1);
+    segment.advance_periods(1);
     assert_eq!(segment.first_open().cause, Cause::OldMac);
 }
 
@@ -165,24 +166,24 @@ fn steering_is_advised_only_when_routers_exceed_meter_rate() {
         segment.mode = AgentMode::Observing;
         segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
         segment.reply("172.18.0.9", MAC_B);
-        let [incident] = segment.run_readings(5).try_into().unwrap();
+        let [incident] = segment.advance_periods(5).try_into().unwrap();
         let advice = incident.issue.advice;
         assert_eq!(advice.contains("--steer"), is_advised, "{advice}");
     }
 }
 
 #[test]
-fn newer_source_row_clears_old_mac_only_for_unseen_mac() {
+fn newer_source_row_closes_incident_only_for_unseen_mac() {
     for (source_mac, open_count) in [(MAC_A, 1), (MAC_B, 1), (UNSEEN_MAC, 0)] {
         let mut segment = Segment::new();
         segment.add_bindings("172.18.0.9", MAC_A, ALL_ROUTERS);
         segment.reply("172.18.0.9", MAC_A);
-        segment.run_readings(4);
+        segment.advance_periods(4);
         segment.reply("172.18.0.9", MAC_B);
-        segment.run_readings(5);
+        segment.advance_periods(5);
         assert_eq!(segment.first_open().cause, Cause::OldMac);
         segment.add_bindings("172.18.0.9", source_mac, SOURCE_ONLY);
-        segment.run_readings(10);
+        segment.advance_periods(10);
         assert_eq!(segment.open_incidents().len(), open_count, "{source_mac}");
     }
 }

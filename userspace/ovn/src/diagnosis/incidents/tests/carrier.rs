@@ -60,13 +60,13 @@ impl Uplink {
     }
 
     /// Simulates a reading with the given state for each member, and returns the findings.
-    fn read(&mut self, members: &[LinkState]) -> Vec<String> {
+    fn read(&mut self, link_states: &[LinkState]) -> Vec<String> {
         self.now = self.now.after(PERIOD_MS);
         let links = self
             .group
             .uplink_interfaces()
             .cloned()
-            .zip(members.iter().copied())
+            .zip(link_states.iter().copied())
             .collect();
         let last_frame = if self.is_receiving {
             Some(self.now)
@@ -101,9 +101,9 @@ fn no_carrier_replaces_symptoms_until_traffic_resumes() {
     let mut uplink = Uplink::new(&["eth0"]);
     assert_eq!(uplink.read(&[down_after_losses(1)]), NO_FINDINGS);
     for _ in 0..30 {
-        let found = uplink.read(&[down_after_losses(1)]);
+        let findings = uplink.read(&[down_after_losses(1)]);
         assert_eq!(
-            found,
+            findings,
             ["no-carrier: the uplink patch-ex-to-phy (eth0) has lost its carrier"]
         );
     }
@@ -159,8 +159,8 @@ fn spanning_tree_blocking_extends_no_carrier() {
     uplink.read(&[down_after_losses(1)]);
     // The readings at 0, 2, ..., 34 s fall within the 35 s that spanning tree may block for.
     for _ in 0..18 {
-        let [found] = uplink.read(&[up_after_losses(1)]).try_into().unwrap();
-        assert!(found.ends_with("has a carrier again, but no answer has come in since"));
+        let [finding] = uplink.read(&[up_after_losses(1)]).try_into().unwrap();
+        assert!(finding.ends_with("has a carrier again, but no answer has come in since"));
     }
     assert_eq!(uplink.read(&[up_after_losses(1)]), SYMPTOMS);
 }

@@ -9,7 +9,7 @@ fn dispute_opens_within_10s_and_closes_within_30s() {
     for _ in 0..3 {
         segment.reply("172.18.0.9", MAC_A);
         segment.reply("172.18.0.9", MAC_B);
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     let [(Cause::AddressDisputed, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
@@ -18,8 +18,8 @@ fn dispute_opens_within_10s_and_closes_within_30s() {
         what.contains("52:00:00:00:00:0a") && what.contains("52:00:00:00:00:0b"),
         "{what}"
     );
-    segment.resolve("172.18.0.9", &[MAC_B]);
-    let changes = segment.run_readings(13);
+    segment.request_answered_by("172.18.0.9", &[MAC_B]);
+    let changes = segment.advance_periods(13);
     assert!(
         matches!(&*changes, [incident] if incident.is_over),
         "{changes:?}"
@@ -32,13 +32,13 @@ fn dispute_opens_within_10s_and_closes_within_30s() {
 fn failover_and_failback_is_not_a_dispute() {
     let mut segment = Segment::new();
     segment.reply_times("172.18.0.9", MAC_A, 5);
-    segment.run_readings(2);
+    segment.advance_periods(2);
     // Simulate keepalived: the other node takes over immediately and later fails back.
     segment.reply("172.18.0.9", MAC_A);
     segment.reply_times("172.18.0.9", MAC_B, 3);
-    segment.run_readings(4);
+    segment.advance_periods(4);
     segment.reply_times("172.18.0.9", MAC_A, 3);
-    assert_eq!(segment.run_readings(4), []);
+    assert_eq!(segment.advance_periods(4), []);
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn back_to_back_failovers_are_not_a_dispute() {
             segment.send(ip("172.18.0.9"), mac, Some("eth1"), reply_and_announcement);
             segment.now.at = segment.now.at.after(500);
         }
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -62,11 +62,11 @@ fn rolling_restart_is_not_a_dispute() {
     // A load balancer address moves like this during a rolling restart.
     for host in 0..7 {
         segment.reply_times("172.18.0.9", Mac([0x52, 0, 0, 0, 5, host]), 3);
-        segment.run_readings(40);
+        segment.advance_periods(40);
     }
     for _ in 0..10 {
         segment.reply("172.18.0.9", Mac([0x52, 0, 0, 0, 5, 6]));
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -82,7 +82,7 @@ fn next_hop_dispute_is_never_merged() {
         }
         segment.reply(&hop, MAC_A);
         segment.reply(&hop, MAC_B);
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     let subjects: Vec<_> = segment
         .open_incidents()
@@ -100,13 +100,13 @@ fn many_disputes_merge_into_one_incident() {
             segment.reply(&format!("172.18.0.{host}"), MAC_A);
             segment.reply(&format!("172.18.0.{host}"), MAC_B);
         }
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     let [(Cause::AddressDisputed, "many", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
     assert!(
-        what.starts_with("50 at the same time: 172.18.0.10, "),
+        what.starts_with("50 cases at the same time: 172.18.0.10, "),
         "{what}"
     );
 }
@@ -123,7 +123,7 @@ fn interleaved_replies_indicate_duplicate_address() {
     reply_after_ms(MAC_B, 1);
     reply_after_ms(MAC_A, 20);
     reply_after_ms(MAC_B, 1);
-    segment.run_readings(1);
+    segment.advance_periods(1);
     assert_eq!(segment.first_open().cause, Cause::AddressDisputed);
 
     // An address that moves between hosts is on only one of them at a time.
@@ -132,7 +132,7 @@ fn interleaved_replies_indicate_duplicate_address() {
         segment.now.at = segment.now.at.after(10);
         segment.reply("172.18.0.9", mac);
     }
-    assert_eq!(segment.run_readings(1), []);
+    assert_eq!(segment.advance_periods(1), []);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn duplicate_is_detected_across_readings() {
             .neighbours
             .update(sent, new_frames, segment.now.at.after(1));
     }
-    segment.run_readings(1);
+    segment.advance_periods(1);
     assert_eq!(segment.first_open().cause, Cause::AddressDisputed);
 }
 
@@ -165,7 +165,7 @@ fn separate_request_and_reply_macs_are_not_a_dispute() {
         *requests += 1;
         segment.reply("172.18.0.9", MAC_A);
         segment.senders[1].last = segment.now.at;
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -174,14 +174,14 @@ fn competing_requests_and_announcements_raise_dispute() {
     let mut segment = Segment::new();
     let address = ip("172.18.0.9");
     segment.send(address, MAC_A, Some("eth1"), REQUEST);
-    segment.run_readings(1);
+    segment.advance_periods(1);
     for _ in 0..3 {
         for (mac, frames) in [(MAC_A, REQUEST), (MAC_B, ANNOUNCEMENT)] {
             segment.now.at = segment.now.at.after(500);
             segment.send(address, mac, Some("eth1"), frames);
         }
     }
-    let changes = segment.run_readings(1);
+    let changes = segment.advance_periods(1);
     assert_eq!(changes[0].issue.cause, Cause::AddressDisputed);
     let figures = changes[0].figures.as_ref().unwrap();
     assert_eq!((figures.count, &figures.macs), (3, &vec![MAC_A, MAC_B]));
@@ -195,9 +195,9 @@ fn vip_conflict_is_reported_only_after_failover_window() {
         let mut changes = Vec::new();
         for _ in 0..claims {
             segment.reply("172.18.0.60", MAC_B);
-            changes.extend(segment.run_readings(1));
+            changes.extend(segment.advance_periods(1));
         }
-        changes.extend(segment.run_readings(10));
+        changes.extend(segment.advance_periods(10));
         assert_eq!(changes.first().map(|change| change.issue.cause), expected);
     }
 }

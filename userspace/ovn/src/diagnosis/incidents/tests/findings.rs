@@ -32,7 +32,7 @@ fn busy_healthy_segment_raises_no_incidents() {
             Mac([0x52, 0, 0, 0, 4, 1]),
         );
         frames += 89; // The 80 hosts' replies, plus 9 other frames.
-        assert_eq!(segment.run_readings(1), [], "{period}");
+        assert_eq!(segment.advance_periods(1), [], "{period}");
     }
     assert!(frames > 10_000);
 }
@@ -43,9 +43,9 @@ fn claim_on_node_address_is_reported_immediately() {
     let node_address = segment.group.node_addresses[0].to_string();
     let bridge_mac = segment.group.bridge_mac;
     segment.reply_times(&node_address, bridge_mac, 9);
-    assert_eq!(segment.run_readings(1), []);
+    assert_eq!(segment.advance_periods(1), []);
     segment.reply(&node_address, MAC_B);
-    segment.run_readings(1);
+    segment.advance_periods(1);
     let [(Cause::NodeAddressTaken, _, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -57,9 +57,9 @@ fn old_mac_lists_affected_networks() {
     let mut segment = Segment::new();
     segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
     segment.reply("172.18.0.9", MAC_A);
-    assert_eq!(segment.run_readings(4), []);
+    assert_eq!(segment.advance_periods(4), []);
     segment.reply("172.18.0.9", MAC_B);
-    segment.run_readings(4);
+    segment.advance_periods(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -89,7 +89,7 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
     };
     for _ in 0..3 {
         request_from_all(&mut segment, "172.18.0.9");
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
@@ -102,7 +102,7 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
     for _ in 0..6 {
         request_from_all(&mut segment, "172.18.0.9");
         segment.reply("172.18.0.9", MAC_A);
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     assert_eq!(
         segment.first_open().cause,
@@ -120,7 +120,7 @@ fn scan_raises_single_incident() {
         segment.request_packet_in(&port, [172, 18, 0, host].into());
         segment.request([172, 18, 0, host].into());
     }
-    segment.run_readings(2);
+    segment.advance_periods(2);
     let [(Cause::Scan, _, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -137,31 +137,32 @@ fn spoofed_neighbours_do_not_evict_existing_ones() {
     for host in 1..=200_u8 {
         segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
-    segment.run_readings(1);
+    segment.advance_periods(1);
     segment.now.at = segment.now.at.after(60_000);
     for host in 1..=200_u8 {
         segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
     let now = segment.now.at;
+    // Each forged neighbour has sent one request.
     let forged = (0..50_000_u32).map(|number| SenderCounts {
-        place: VlanAddress {
-            vlan: 0,
-            address: std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into(),
-        },
-        mac: Mac([
-            2,
-            0,
-            0,
-            (number >> 16) as u8,
-            (number >> 8) as u8,
-            number as u8,
-        ]),
-        is_proxied: false,
         port: None,
         frames: REQUEST,
         first: now,
         last: now,
-        last_answer: None,
+        ..SenderCounts::new(
+            VlanAddress {
+                vlan: 0,
+                address: std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into(),
+            },
+            Mac([
+                2,
+                0,
+                0,
+                (number >> 16) as u8,
+                (number >> 8) as u8,
+                number as u8,
+            ]),
+        )
     });
     let sent = segment.senders.iter().cloned().chain(forged);
     let new_frames = 50_000 + 200;
@@ -182,18 +183,19 @@ fn spoofed_neighbours_do_not_evict_existing_ones() {
 fn totals_survive_ebpf_counter_reset() {
     let mut table = NeighborTable::default();
     let mut counts = SenderCounts {
-        place: VlanAddress {
-            vlan: 5,
-            address: ip("fd00::9"),
-        },
-        mac: MAC_A,
-        is_proxied: false,
         port: Some("eth1".into()),
         // Requests, replies and announcements.
         frames: [1, 10, 2],
         first: Millis(1),
         last: Millis(2),
         last_answer: Some(Millis(2)),
+        ..SenderCounts::new(
+            VlanAddress {
+                vlan: 5,
+                address: ip("fd00::9"),
+            },
+            MAC_A,
+        )
     };
     // The second argument is the number of frames since the previous reading.
     table.update([counts.clone()], 13, Millis(10));
@@ -201,16 +203,15 @@ fn totals_survive_ebpf_counter_reset() {
     counts.frames = [0, 3, 0];
     counts.last = Millis(1_000);
     table.update([counts.clone()], 3, Millis(1_010));
-    let key = counts.place;
+    let key = counts.claimed_address();
     // Returns the total `(requests, replies, announcements)`.
     let totals = |table: &NeighborTable| {
         let claim = &table.get(key).unwrap().claims[0];
         <(u64, u64, u64)>::from(claim.frames)
     };
     assert_eq!(totals(&table), (1, 13, 2));
-    assert_eq!(table.rate().frames, 3);
-    let busiest_sender = table.rate().most;
-    assert_eq!(busiest_sender, Some((MAC_A, 3)));
+    assert_eq!(table.frame_rate().frames, 3);
+    assert_eq!(table.frame_rate().busiest_sender, Some((MAC_A, 3)));
     let later = SenderCounts {
         frames: [0, 4, 0],
         last: Millis(2_000),
@@ -285,14 +286,11 @@ fn forwarded_frame_is_counted_once() {
     };
     // Builds counters for replies received on `port`, or sent on the uplink if it is `None`.
     let counts = |port: Option<&str>, replies, at| SenderCounts {
-        place: key,
-        mac: MAC_A,
-        is_proxied: false,
         port: port.map(Into::into),
         frames: [0, replies, 0],
         first: Millis(0),
         last: Millis(at),
-        last_answer: None,
+        ..SenderCounts::new(key, MAC_A)
     };
     // Applies a reading, and returns the newest claim's port and reply count.
     let mut read = |counts: Vec<SenderCounts>, at| {
@@ -306,7 +304,7 @@ fn forwarded_frame_is_counted_once() {
         read(received_and_forwarded, 1_000),
         (Some("veth1".to_owned()), 5)
     );
-    // The virtual machine now runs as a pod on this node.
+    // The sender has moved into a pod on this node, so its frames are only seen leaving the uplink.
     let outgoing_only = vec![counts(None, 7, 9_000)];
     assert_eq!(read(outgoing_only, 10_000), (None, 7));
 }
@@ -316,7 +314,7 @@ fn stale_kernel_entry_is_reported() {
     let mut segment = Segment::new();
     segment.reply("172.18.0.9", MAC_A);
     segment.kernel_neighbours.insert(ip("172.18.0.9"), MAC_B);
-    segment.run_readings(4);
+    segment.advance_periods(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -331,9 +329,9 @@ fn multicast_source_mac_is_ignored() {
     let mut segment = Segment::new();
     segment.kernel_neighbours.insert(ip("172.18.0.9"), MAC_A);
     segment.reply("172.18.0.9", MAC_A);
-    segment.run_readings(4);
+    segment.advance_periods(4);
     segment.reply("172.18.0.9", Mac([0x53, 0, 0, 0, 0, 0xa]));
-    assert_eq!(segment.run_readings(4), []);
+    assert_eq!(segment.advance_periods(4), []);
 }
 
 #[test]
@@ -403,7 +401,7 @@ fn small_drop_counts_are_reported_only_when_harmful() {
             segment.reply(&format!("172.18.3.{host}"), MAC_A);
         }
         for _ in 0..load.reads {
-            segment.run_readings(1);
+            segment.advance_periods(1);
             history.record_drops(&drops, &BTreeMap::new(), segment.now.at);
         }
         let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbours));
@@ -442,15 +440,15 @@ fn small_drop_counts_are_reported_only_when_harmful() {
 }
 
 #[test]
-fn stale_rows_are_ignored_during_stall() {
+fn stale_rows_are_ignored_while_agent_or_switch_is_stalled() {
     let mut segment = Segment::new();
     segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
     segment.reply("172.18.0.9", MAC_B);
     for _ in 0..10 {
-        segment.stalled = segment.now.at;
-        assert_eq!(segment.run_readings(1), []);
+        segment.stalled_at = segment.now.at;
+        assert_eq!(segment.advance_periods(1), []);
     }
-    assert_eq!(segment.run_readings(3)[0].issue.cause, Cause::OldMac);
+    assert_eq!(segment.advance_periods(3)[0].issue.cause, Cause::OldMac);
 }
 
 #[test]
@@ -470,7 +468,7 @@ fn flood_advice_covers_single_and_multiple_senders() {
             let mac = Mac([0x52, 0, 0, 0, 1, host]);
             segment.reply_times(&format!("172.18.0.{}", 100 + host), mac, 5_000);
         }
-        segment.run_readings(1);
+        segment.advance_periods(1);
         let flood = segment
             .incidents
             .open()

@@ -9,16 +9,13 @@ fn masquerade_address_is_listed_as_local() {
     for address in addresses {
         segment.send_from_node(address, segment.group.bridge_mac, REQUEST);
     }
-    segment.run_readings(1);
-    let evidence = Evidence {
-        group: &segment.group,
-        book: &segment.neighbours,
-        mirror: None,
-        missed: &[],
-        forwarding: &segment.forwarding,
-        host: &segment.kernel_neighbours,
-        nodes: None,
-    };
+    segment.advance_periods(1);
+    let evidence = Evidence::new(
+        &segment.group,
+        &segment.neighbours,
+        &segment.fdb_history,
+        &segment.kernel_neighbours,
+    );
     #[expect(deprecated, reason = "does not need the agent's other evidence")]
     let listed = crate::incidents::list(evidence, segment.now);
     let roles: Vec<_> = listed
@@ -35,7 +32,7 @@ fn duplicate_address_detection_probes_are_not_listed() {
     for address in ["::", "0.0.0.0", "172.18.0.9"] {
         segment.send(ip(address), MAC_A, Some("eth1"), REQUEST);
     }
-    segment.run_readings(1);
+    segment.advance_periods(1);
     let listed = segment.records.iter().map(|(listed, _)| listed.address);
     assert_eq!(listed.collect::<Vec<_>>(), [ip("172.18.0.9")]);
 }

@@ -54,25 +54,28 @@ struct Segment {
     mirror: Mirror,
     neighbours: NeighborTable,
     incidents: Incidents,
-    forwarding: FdbHistory,
+    fdb_history: FdbHistory,
     kernel_neighbours: BTreeMap<IpAddr, Mac>,
     /// The simulated eBPF counters for ARP and NDP frames, by sender.
     senders: Vec<SenderCounts>,
     /// The simulated eBPF counters for outgoing requests. Each reading feeds them to `requests`.
-    requested: BTreeMap<IpAddr, RequestCounts>,
+    request_counters: BTreeMap<IpAddr, RequestCounts>,
     requests: RequestTable,
+    /// The simulated counts of connection attempts.
     attempts: Vec<Attempts>,
     destinations: Destinations,
-    own: OwnAddresses,
+    own_addresses: OwnAddresses,
     meters: MeterHistory,
     host_addresses: Vec<IpAddr>,
+    /// The cluster's nodes, if known.
     inventory: Option<Inventory>,
+    /// How each neighbour had answered ARP, NDP, TCP SYNs and pings at the last reading.
     records: Vec<(ListedNeighbour, Record)>,
     mode: AgentMode,
     is_local_gateway: bool,
     redirects: Vec<crate::steering::redirect::Redirect>,
     /// When the agent or ovs-vswitchd last stalled.
-    stalled: Millis,
+    stalled_at: Millis,
     /// The total number of frames at the last reading.
     frames_read: u64,
     /// The time between reading the counters and diagnosing them.
@@ -115,14 +118,14 @@ impl Segment {
             mirror,
             neighbours: NeighborTable::default(),
             incidents: Incidents::default(),
-            forwarding: FdbHistory::default(),
+            fdb_history: FdbHistory::default(),
             kernel_neighbours: BTreeMap::new(),
             senders: Vec::new(),
-            requested: BTreeMap::new(),
+            request_counters: BTreeMap::new(),
             requests: RequestTable::default(),
             attempts: Vec::new(),
             destinations: Destinations::default(),
-            own: OwnAddresses::default(),
+            own_addresses: OwnAddresses::default(),
             meters: MeterHistory::default(),
             host_addresses: Vec::new(),
             inventory: None,
@@ -132,13 +135,13 @@ impl Segment {
             },
             is_local_gateway: false,
             redirects: Vec::new(),
-            stalled: Millis(0),
+            stalled_at: Millis(0),
             frames_read: 0,
             diagnosis_delay_ms: 0,
             now,
         };
         // Take the initial reading, which the agent treats as containing counts of unknown age.
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment
     }
 
@@ -161,17 +164,13 @@ impl Segment {
         let index = self
             .senders
             .iter()
-            .position(|counts| counts.place == key && counts.mac == mac)
+            .position(|counts| counts.claimed_address() == key && counts.mac == mac)
             .unwrap_or_else(|| {
                 self.senders.push(SenderCounts {
-                    place: key,
-                    mac,
-                    is_proxied: false,
                     port: port.map(Into::into),
-                    frames: [0; 3],
                     first: now,
                     last: now,
-                    last_answer: None,
+                    ..SenderCounts::new(key, mac)
                 });
                 self.senders.len() - 1
             });
@@ -194,13 +193,13 @@ impl Segment {
 
     /// Simulates one outgoing request for an address.
     fn request(&mut self, address: IpAddr) {
-        self.request_times(address, 1);
+        self.send_requests(address, 1);
     }
 
     /// Simulates `times` outgoing requests for an address.
-    fn request_times(&mut self, address: IpAddr, times: u64) {
+    fn send_requests(&mut self, address: IpAddr, times: u64) {
         let before = self
-            .requested
+            .request_counters
             .get(&address)
             .map_or(0, |counts| counts.requests);
         let counts = RequestCounts {
@@ -211,7 +210,7 @@ impl Segment {
             requests: before + times,
             last: self.now.at,
         };
-        self.requested.insert(address, counts);
+        self.request_counters.insert(address, counts);
     }
 
     /// Simulates the packet-in for a broadcast request from the follower on `port`.
@@ -244,7 +243,7 @@ impl Segment {
     }
 
     /// Advances time, taking one reading per period. Returns the incidents that opened or closed.
-    fn run_readings(&mut self, periods: u64) -> Vec<Incident> {
+    fn advance_periods(&mut self, periods: u64) -> Vec<Incident> {
         let mut changes = Vec::new();
         for _ in 0..periods {
             self.now.at = self.now.at.after(PERIOD_MS);
@@ -258,7 +257,7 @@ impl Segment {
                 .sum::<u64>();
             let new_frames = total - self.frames_read;
             self.frames_read = total;
-            let requested: Vec<_> = self.requested.values().copied().collect();
+            let requested: Vec<_> = self.request_counters.values().copied().collect();
             self.neighbours.update_requests(Some(&requested));
             self.neighbours
                 .update(self.senders.iter().cloned(), new_frames, self.now.at);
@@ -272,14 +271,13 @@ impl Segment {
             self.now.wall_ms += i64::try_from(self.diagnosis_delay_ms).unwrap();
 
             let evidence = Evidence {
-                group: &self.group,
-                book: &self.neighbours,
                 mirror: Some(&self.mirror),
-                // No router misses frames because of the resubmit limit.
-                missed: &[],
-                forwarding: &self.forwarding,
-                host: &self.kernel_neighbours,
-                nodes: None,
+                ..Evidence::new(
+                    &self.group,
+                    &self.neighbours,
+                    &self.fdb_history,
+                    &self.kernel_neighbours,
+                )
             };
             let gateway = Gateway::for_group(&self.group)
                 .with_host_addresses(self.host_addresses.clone())
@@ -289,27 +287,28 @@ impl Segment {
             let now = self.now;
             self.requests
                 .update(requested, &self.neighbours, &gateway, bindings, now.at);
-            let node_name = Arc::from("this");
+            let node_name = Arc::from("local-node");
             let nodes = self
                 .inventory
                 .as_ref()
                 .map(|inventory| (inventory, Some(&node_name)));
-            self.own
+            self.own_addresses
                 .update_identity(&self.group, &gateway, nodes, now.at);
-            self.own
-                .update_conflicts(&self.neighbours, &gateway, self.group.bridge_mac, now.at);
+            self.own_addresses.update_conflicts(
+                &self.neighbours,
+                &gateway,
+                self.group.bridge_mac,
+                now.at,
+            );
 
             // Run the detectors.
             let inspection = Inspection {
-                evidence,
-                gateway: &gateway,
                 bindings,
                 requests: Some(&self.requests),
                 attempts: &self.attempts,
-                own: &self.own,
                 mode: self.mode,
-                stalled: self.stalled,
-                now,
+                stalled: self.stalled_at,
+                ..Inspection::new(evidence, &gateway, &self.own_addresses, now)
             };
             self.records = inspection.records(&self.destinations);
             let mut findings = inspection.diagnose();

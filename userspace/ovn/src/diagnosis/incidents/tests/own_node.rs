@@ -7,7 +7,7 @@ const GATEWAY: &str = "172.18.0.1";
 
 impl Segment {
     /// Simulates lost pings to a previously responsive host. Returns one line per open incident.
-    fn lose_pings(&mut self, address: &str) -> Vec<String> {
+    fn incidents_after_lost_pings(&mut self, address: &str) -> Vec<String> {
         self.attempts = vec![Attempts {
             address: ip(address),
             mac: MAC_A,
@@ -17,7 +17,7 @@ impl Segment {
             has_answered: true,
             silent_since: Some(self.now.at),
         }];
-        self.run_readings(2);
+        self.advance_periods(2);
         self.incidents
             .open()
             .map(|incident| &incident.issue)
@@ -29,7 +29,7 @@ impl Segment {
     /// `arp_peers` are the neighbours that eth2 has exchanged ARP with.
     fn with_second_nic(arp_peers: &[&str]) -> Self {
         let mut segment = Self::new();
-        segment.own.interfaces = HostInterfaces {
+        segment.own_addresses.interfaces = HostInterfaces {
             macs: [(MAC_B, "eth2".into())].into(),
             addresses: [ip("172.18.0.4")].into(),
             responders: vec![ArpResponder {
@@ -52,7 +52,7 @@ fn second_nic_is_blamed_when_its_arp_peer_is_silent() {
         ),
         (&[], "silent-host: "),
     ] {
-        let open = Segment::with_second_nic(arp_peers).lose_pings(GATEWAY);
+        let open = Segment::with_second_nic(arp_peers).incidents_after_lost_pings(GATEWAY);
         assert!(
             matches!(&*open, [only] if only.starts_with(expected)),
             "{open:?}"
@@ -68,10 +68,10 @@ fn second_nic_is_reported_only_for_claiming_node_address() {
     for _ in 0..8 {
         segment.send_from_node(ip("172.18.0.4"), mac, REPLY);
         segment.reply("172.18.0.4", MAC_B);
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
     segment.send(node_address, MAC_B, Some("eth1"), REQUEST);
-    let issue = segment.run_readings(1).remove(0).issue;
+    let issue = segment.advance_periods(1).remove(0).issue;
     assert!(
         issue.what.starts_with("this node's interface eth2")
             && issue.advice.contains("arp_announce"),
@@ -80,7 +80,7 @@ fn second_nic_is_reported_only_for_claiming_node_address() {
 }
 
 #[test]
-fn not_learnt_is_reported_only_on_switched_vlans() {
+fn missing_fdb_entry_is_reported_only_if_vlan_has_other_entries() {
     // A host on VLAN 300 is missing from the FDB. That is only a fault if the bridge has learnt
     // other MACs on that VLAN.
     for (learnt_vlan, expected_count) in [(0, 0), (300, 1)] {
@@ -88,18 +88,19 @@ fn not_learnt_is_reported_only_on_switched_vlans() {
         for _ in 0..5 {
             segment.senders.clear();
             segment.reply("10.3.0.9", MAC_A);
-            segment.senders[0].place.vlan = 300;
+            segment.senders[0].set_vlan(300);
+            let entries = 1;
             let capacity = 8_192;
-            let snapshot = FdbSnapshot {
-                entries: 1,
-                most: capacity,
-                ports: Some([((learnt_vlan, MAC_B), "eth1".into())].into()),
-            };
+            let snapshot = FdbSnapshot::new(
+                entries,
+                capacity,
+                Some([((learnt_vlan, MAC_B), "eth1".into())].into()),
+            );
             let just_before_reply = Millis(segment.now.at.0 - 1);
             segment
-                .forwarding
+                .fdb_history
                 .update(snapshot, &segment.neighbours, just_before_reply);
-            segment.run_readings(1);
+            segment.advance_periods(1);
         }
         assert_eq!(
             segment.open_incidents().len(),
@@ -119,9 +120,12 @@ fn local_pod_is_not_blamed_for_packets_sent_to_uplink() {
         ..FdbSnapshot::default()
     };
     segment
-        .forwarding
+        .fdb_history
         .update(snapshot, &segment.neighbours, segment.now.at);
-    let [message] = segment.lose_pings("172.18.0.9").try_into().unwrap();
+    let [message] = segment
+        .incidents_after_lost_pings("172.18.0.9")
+        .try_into()
+        .unwrap();
     assert!(
         message.contains(&format!("is behind {port}")) && message.ends_with("to another node"),
         "{message}"
@@ -130,7 +134,7 @@ fn local_pod_is_not_blamed_for_packets_sent_to_uplink() {
 
 /// Simulates unanswered requests for the gateway, 3 known hosts and 12 unknown hosts, and returns
 /// the resulting incidents.
-fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incident> {
+fn incidents_after_unanswered_requests(on_each_period: impl Fn(&mut Segment)) -> Vec<Incident> {
     let mut segment = Segment::new();
     segment.group.on_link = Arc::new(OnLink::new(
         ["172.18.0.3/16".parse().unwrap()],
@@ -139,14 +143,14 @@ fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incid
     for host in 10..13 {
         segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
-    let mut changes = segment.run_readings(1);
+    let mut changes = segment.advance_periods(1);
     for _ in 0..8 {
         let gateway_host = 1;
         for host in (10..25).chain([gateway_host]) {
-            segment.request_times([172, 18, 0, host].into(), 2);
+            segment.send_requests([172, 18, 0, host].into(), 2);
         }
         on_each_period(&mut segment);
-        changes.extend(segment.run_readings(1));
+        changes.extend(segment.advance_periods(1));
     }
     changes
 }
@@ -154,7 +158,7 @@ fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incid
 #[test]
 fn wrong_gateway_vlan_raises_single_incident() {
     let receive_nothing = |_: &mut Segment| {};
-    let [incident] = incidents_without_answers(receive_nothing)
+    let [incident] = incidents_after_unanswered_requests(receive_nothing)
         .try_into()
         .unwrap();
     assert_eq!(
@@ -166,9 +170,9 @@ fn wrong_gateway_vlan_raises_single_incident() {
     );
 
     // If the gateway is seen on another VLAN, the advice names that VLAN.
-    let incidents = incidents_without_answers(|segment| {
+    let incidents = incidents_after_unanswered_requests(|segment| {
         segment.reply(GATEWAY, MAC_B);
-        segment.senders.last_mut().unwrap().place.vlan = 100;
+        segment.senders.last_mut().unwrap().set_vlan(100);
     });
     let vlan_hint = "172.18.0.1 sends on VLAN 100";
     assert!(
@@ -179,7 +183,7 @@ fn wrong_gateway_vlan_raises_single_incident() {
 
 #[test]
 fn incidents_are_not_merged_while_any_neighbour_is_active() {
-    let incidents = incidents_without_answers(|segment| {
+    let incidents = incidents_after_unanswered_requests(|segment| {
         let uplink = Arc::clone(segment.group.uplink_name());
         segment.send(ip("172.18.0.99"), MAC_B, Some(&uplink), REQUEST);
     });

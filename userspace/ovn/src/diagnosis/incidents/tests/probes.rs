@@ -25,25 +25,29 @@ impl Segment {
         let mac = self.group.bridge_mac;
         let now = self.now.at;
         // Replace the counters for outgoing frames, which are the ones without a port.
-        let before = self
+        let previous_counts = self
             .senders
             .extract_if(.., |counts| counts.port.is_none())
             .last();
-        let earlier_requests = before.as_ref().map_or(0, |counts| counts.frames[0]);
+        let [earlier_requests, ..] = previous_counts
+            .as_ref()
+            .map_or([0; 3], |counts| counts.frames);
+        let replies = 0;
+        let announcements = 0;
         self.senders.push(SenderCounts {
-            place: VlanAddress {
-                vlan: 0,
-                address: ip(sender),
-            },
-            mac,
-            is_proxied: false,
             port: None,
-            frames: [times + earlier_requests, 0, 0],
-            first: before.map_or(now, |counts| counts.first),
+            frames: [times + earlier_requests, replies, announcements],
+            first: previous_counts.map_or(now, |counts| counts.first),
             last: now,
-            last_answer: None,
+            ..SenderCounts::new(
+                VlanAddress {
+                    vlan: 0,
+                    address: ip(sender),
+                },
+                mac,
+            )
         });
-        // Exclude these from the frame rate, which only covers incoming frames.
+        // Mark these as already read, because the frame rate only covers incoming frames.
         self.frames_read += times;
     }
 }
@@ -53,7 +57,7 @@ fn masquerade_probe_does_not_trigger_old_mac() {
     let mut segment = Segment::with_masquerade();
     for _ in 0..10 {
         segment.probe(MASQUERADE, 1);
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -62,7 +66,7 @@ fn shared_masquerade_address_is_not_a_dispute() {
     let mut segment = Segment::with_masquerade();
     for mac in [MAC_A, MAC_B].repeat(5) {
         segment.reply(MASQUERADE, mac);
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -78,7 +82,7 @@ fn only_sustained_solicited_floods_are_blamed_on_node() {
         for _ in 0..rounds {
             segment.probe(MASQUERADE, requests);
             segment.reply_times("172.18.0.9", MAC_A, 5_000);
-            segment.run_readings(1);
+            segment.advance_periods(1);
         }
         let found = segment
             .open_incidents()

@@ -41,7 +41,7 @@ fn recorded_stale_row_probes_raise_no_incidents() {
         for (at, frame) in &frames {
             // Take the readings that fell due before this frame.
             while *at >= read_at + PERIOD_MS {
-                assert_eq!(segment.run_readings(1), []);
+                assert_eq!(segment.advance_periods(1), []);
                 read_at += PERIOD_MS;
             }
 
@@ -51,11 +51,10 @@ fn recorded_stale_row_probes_raise_no_incidents() {
                 continue;
             };
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
-            let role = sender.act;
-            let counts = match role {
-                MessageRole::Asks => REQUEST,
-                MessageRole::Answers => REPLY,
-                MessageRole::Announces => ANNOUNCEMENT,
+            let counts = match sender.role() {
+                MessageRole::REQUEST => REQUEST,
+                MessageRole::REPLY => REPLY,
+                MessageRole::ANNOUNCEMENT => ANNOUNCEMENT,
             };
             let is_outgoing = Mac(sender.mac) == bridge_mac;
             let port = if is_outgoing { None } else { Some("eth1") };
@@ -75,7 +74,7 @@ fn recorded_stale_row_probes_raise_no_incidents() {
                     .insert(address, Mac([0x0a, 0x58, a, b, c, d]));
             }
         }
-        assert_eq!(segment.run_readings(10), []);
+        assert_eq!(segment.advance_periods(10), []);
         assert!(
             requests > 10 && !segment.kernel_neighbours.is_empty(),
             "{requests}"

@@ -4,11 +4,14 @@
 use super::*;
 
 const ADDRESSES: [&str; 2] = ["172.18.0.9", "fe80::9"];
+const NO_INCIDENT_CHANGES: [Incident; 0] = [];
 
 /// Runs `test` for both address families, in both steering and observing mode.
 pub(super) fn for_each_family_and_mode(test: impl Fn(Segment, &str)) {
     for address in ADDRESSES {
-        let steering = Segment::new().mode;
+        let steering = AgentMode::Steering {
+            limits_scans: false,
+        };
         for mode in [steering, AgentMode::Observing] {
             let mut segment = Segment::new();
             segment.mode = mode;
@@ -24,7 +27,7 @@ impl Segment {
     }
 
     /// Simulates one outgoing request, and a reply from each of `macs`.
-    pub(super) fn resolve(&mut self, address: &str, macs: &[Mac]) {
+    pub(super) fn request_answered_by(&mut self, address: &str, macs: &[Mac]) {
         self.wait_ms(10);
         self.request(ip(address));
         for mac in macs {
@@ -38,7 +41,7 @@ impl Segment {
         self.send(ip(address), mac, Some("eth1"), frames);
     }
 
-    fn record_of(&self, address: &str) -> &Record {
+    fn neighbour_record(&self, address: &str) -> &Record {
         let (_, record) = self
             .records
             .iter()
@@ -60,9 +63,9 @@ fn move_seen_in_announcement_and_reply_is_counted_once() {
         // The eBPF program does not see the matching requests, as is the case with XDP.
         for (moves, mac) in [MAC_A, MAC_B, MAC_A, MAC_B, MAC_A].into_iter().enumerate() {
             segment.host_sends(address, mac, ANNOUNCEMENT);
-            assert_eq!(segment.run_readings(1), []);
+            assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
             segment.host_sends(address, mac, REPLY);
-            assert_eq!(segment.run_readings(1), []);
+            assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
             let (_, neighbour) = segment.neighbours.neighbours().next().unwrap();
             let mac_changes = neighbour.recent_mac_changes(segment.now.at).count;
             assert_eq!(mac_changes, moves);
@@ -74,12 +77,12 @@ fn move_seen_in_announcement_and_reply_is_counted_once() {
 fn move_within_one_clock_tick_is_counted_once() {
     for_each_family_and_mode(|mut segment, address| {
         segment.host_sends(address, MAC_A, ANNOUNCEMENT);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment.host_sends(address, MAC_A, REQUEST);
         segment.send(ip(address), MAC_B, Some("eth1"), ANNOUNCEMENT);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment.host_sends(address, MAC_B, ANNOUNCEMENT);
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
         let (_, neighbour) = segment.neighbours.neighbours().next().unwrap();
         let mac_changes = neighbour.recent_mac_changes(segment.now.at).count;
         assert_eq!(mac_changes, 1);
@@ -98,14 +101,15 @@ fn load_sharing_routers_are_not_reported() {
             segment.kernel_neighbours.insert(ip(address), macs[0]);
             for _ in 0..18 {
                 for mac in round_robin.by_ref().take(requests_per_reading) {
-                    segment.resolve(address, &[*mac]);
+                    segment.request_answered_by(address, &[*mac]);
                 }
-                assert_eq!(segment.run_readings(1), []);
+                assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
             }
-            assert_eq!(segment.run_readings(10), []);
-            let record = segment.record_of(address);
+            assert_eq!(segment.advance_periods(10), NO_INCIDENT_CHANGES);
+            let record = segment.neighbour_record(address);
             assert_eq!(record.shared_by.iter().copied().collect::<Vec<_>>(), macs);
-            assert_eq!(record.sent_to, [macs[0]].into());
+            let macs_in_bindings = &record.sent_to;
+            assert_eq!(*macs_in_bindings, [macs[0]].into());
             assert_eq!(record.announced_ms, None);
         });
     }
@@ -117,28 +121,35 @@ fn request_and_reply_are_matched_across_readings() {
         // Takes a reading with the given request counters, without running the detectors.
         let read = |segment: &mut Segment, requested: Vec<RequestCounts>| {
             segment.neighbours.update_requests(Some(&requested));
+            let new_frames = 0;
             segment
                 .neighbours
-                .update(segment.senders.iter().cloned(), 0, segment.now.at);
+                .update(segment.senders.iter().cloned(), new_frames, segment.now.at);
             segment.wait_ms(1);
         };
-        let requested = |segment: &Segment| segment.requested.values().copied().collect::<Vec<_>>();
+        let requested = |segment: &Segment| {
+            segment
+                .request_counters
+                .values()
+                .copied()
+                .collect::<Vec<_>>()
+        };
         segment.add_bindings(address, MAC_A, ALL_ROUTERS);
         for _ in 0..5 {
             // The reading includes a burst of requests but not their replies.
-            segment.request_times(ip(address), 10);
+            segment.send_requests(ip(address), 10);
             let request_counts = requested(&segment);
             read(&mut segment, request_counts);
             segment.reply_times(address, MAC_A, 5);
             segment.reply_times(address, MAC_B, 5);
-            assert_eq!(segment.run_readings(1), []);
+            assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
             // The reading includes the replies but not their requests.
             let request_counts = requested(&segment);
-            segment.request_times(ip(address), 10);
+            segment.send_requests(ip(address), 10);
             segment.reply_times(address, MAC_A, 5);
             segment.reply_times(address, MAC_B, 5);
             read(&mut segment, request_counts);
-            assert_eq!(segment.run_readings(1), []);
+            assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
         }
     });
 }
@@ -154,9 +165,10 @@ fn virtual_macs_identify_load_sharing_without_request_counts() {
             segment.host_sends(ADDRESSES[0], mac, REPLY);
             segment.wait_ms(PERIOD_MS);
             segment.neighbours.update_requests(None);
+            let new_frames = 1;
             segment
                 .neighbours
-                .update(segment.senders.iter().cloned(), 1, segment.now.at);
+                .update(segment.senders.iter().cloned(), new_frames, segment.now.at);
         }
         let (_, neighbour) = segment.neighbours.neighbours().next().unwrap();
         assert_eq!(neighbour.is_disputed(segment.now.at), is_disputed);
@@ -169,14 +181,14 @@ fn switch_pair_with_separate_request_macs_is_not_reported() {
         let anycast = Mac([0, 0, 0x5e, 0, 1, 1]);
         segment.add_bindings(address, anycast, ALL_ROUTERS);
         // Both switches reply.
-        segment.resolve(address, &[anycast, anycast]);
+        segment.request_answered_by(address, &[anycast, anycast]);
         for mac in [MAC_A, MAC_B].into_iter().cycle().take(12) {
             segment.host_sends(address, mac, REQUEST);
-            assert_eq!(segment.run_readings(1), []);
+            assert_eq!(segment.advance_periods(1), NO_INCIDENT_CHANGES);
         }
-        assert_eq!(segment.run_readings(5), []);
+        assert_eq!(segment.advance_periods(5), NO_INCIDENT_CHANGES);
         assert_eq!(
-            segment.record_of(address).shared_by,
+            segment.neighbour_record(address).shared_by,
             [anycast, MAC_A, MAC_B].into()
         );
     });
@@ -187,11 +199,11 @@ fn switch_pair_with_separate_request_macs_is_not_reported() {
 fn alb_bond_does_not_trigger_old_mac() {
     for_each_family_and_mode(|mut segment, address| {
         segment.host_sends(address, MAC_A, REQUEST);
-        segment.resolve(address, &[MAC_B]);
+        segment.request_answered_by(address, &[MAC_B]);
         segment.add_bindings(address, MAC_B, ALL_ROUTERS);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment.host_sends(address, MAC_A, REQUEST);
-        assert_eq!(segment.run_readings(5), []);
+        assert_eq!(segment.advance_periods(5), NO_INCIDENT_CHANGES);
     });
 }
 
@@ -200,9 +212,9 @@ fn request_only_mac_is_stale_after_another_mac_replies() {
     for_each_family_and_mode(|mut segment, address| {
         segment.add_bindings(address, MAC_A, ALL_ROUTERS);
         segment.host_sends(address, MAC_A, REQUEST);
-        segment.run_readings(2);
-        segment.resolve(address, &[MAC_B]);
-        segment.run_readings(5);
+        segment.advance_periods(2);
+        segment.request_answered_by(address, &[MAC_B]);
+        segment.advance_periods(5);
         assert_eq!(segment.only_incident().cause, Cause::OldMac);
     });
 }
@@ -212,13 +224,13 @@ fn mac_change_raises_old_mac_with_family_specific_advice() {
     for frames in [REQUEST, REPLY, ANNOUNCEMENT] {
         for_each_family_and_mode(|mut segment, address| {
             segment.add_bindings(address, MAC_A, ALL_ROUTERS);
-            segment.resolve(address, &[MAC_A]);
-            segment.run_readings(1);
+            segment.request_answered_by(address, &[MAC_A]);
+            segment.advance_periods(1);
             // If the frame is a reply, send the request that it answers first.
             let [_, replies, _] = frames;
-            segment.request_times(ip(address), replies);
+            segment.send_requests(ip(address), replies);
             segment.host_sends(address, MAC_B, frames);
-            segment.run_readings(4);
+            segment.advance_periods(4);
             let incident = segment.only_incident();
             assert_eq!(incident.cause, Cause::OldMac);
             let advice = &incident.advice;
@@ -233,11 +245,11 @@ fn announcement_resets_load_sharing() {
     for_each_family_and_mode(|mut segment, address| {
         segment.add_bindings(address, MAC_A, ALL_ROUTERS);
         for mac in [MAC_A, MAC_B, MAC_A, MAC_B, MAC_A] {
-            segment.resolve(address, &[mac]);
-            segment.run_readings(1);
+            segment.request_answered_by(address, &[mac]);
+            segment.advance_periods(1);
         }
         segment.host_sends(address, MAC_B, ANNOUNCEMENT);
-        segment.run_readings(4);
+        segment.advance_periods(4);
         assert_eq!(segment.only_incident().cause, Cause::OldMac);
     });
 }
@@ -248,17 +260,20 @@ fn double_reply_is_reported_at_next_reading() {
         // Both hosts have been known for a long time, and requests are too infrequent to reach the
         // MAC change threshold.
         for _ in 0..2 {
-            segment.resolve(address, &[MAC_A, MAC_B]);
-            segment.run_readings(1);
+            segment.request_answered_by(address, &[MAC_A, MAC_B]);
+            segment.advance_periods(1);
             let incident = segment.only_incident();
             assert_eq!(incident.cause, Cause::AddressDisputed);
             let both = format!("{MAC_A}, {MAC_B}: each replies to the same request");
             assert!(incident.what.ends_with(&both), "{incident:?}");
             let has_sysctl = incident.advice.contains("arp_ignore");
             assert_eq!(has_sysctl, ip(address).is_ipv4());
-            assert_eq!(segment.record_of(address).duplicates, [MAC_A, MAC_B].into());
+            assert_eq!(
+                segment.neighbour_record(address).duplicates,
+                [MAC_A, MAC_B].into()
+            );
             // Wait 320 s for the dispute to expire.
-            segment.run_readings(160);
+            segment.advance_periods(160);
             assert_eq!(segment.open_incidents(), []);
         }
     });
@@ -269,11 +284,11 @@ fn late_second_reply_is_tolerated_once_as_failover() {
     for_each_family_and_mode(|mut segment, address| {
         segment.add_bindings(address, MAC_B, ALL_ROUTERS);
         for expected_incidents in [0, 1] {
-            segment.resolve(address, &[MAC_A]);
+            segment.request_answered_by(address, &[MAC_A]);
             segment.wait_ms(600);
             segment.reply(address, MAC_B);
-            assert_eq!(segment.run_readings(1).len(), expected_incidents);
-            segment.run_readings(60);
+            assert_eq!(segment.advance_periods(1).len(), expected_incidents);
+            segment.advance_periods(60);
         }
     });
 }
@@ -288,8 +303,8 @@ fn vrrp_and_same_nic_duplicates_have_specific_advice() {
     ];
     for (macs, advice) in [(vrrp, "VRRP router 19"), (same_nic, "one network card")] {
         for_each_family_and_mode(|mut segment, address| {
-            segment.resolve(address, &macs.map(Mac));
-            segment.run_readings(1);
+            segment.request_answered_by(address, &macs.map(Mac));
+            segment.advance_periods(1);
             let incident = segment.only_incident();
             assert!(incident.advice.contains(advice), "{incident:?}");
         });

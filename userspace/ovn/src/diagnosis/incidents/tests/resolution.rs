@@ -1,5 +1,8 @@
 //! Tests for address resolution failures (`no-answer`, `answer-lost`, `scan` and `old-mac`) and the
-//! advice reported with them.
+//! advice reported with them. The simulated monitor takes a reading of the frame counters every
+//! 2 s.
+
+use std::net::Ipv4Addr;
 
 use super::*;
 use crate::model::topology::AgeThreshold;
@@ -19,8 +22,8 @@ fn dead_next_hop_is_reported_within_6s_without_packet_ins() {
     segment.group.on_link = Arc::new(OnLink::new([], [ip(HOST)]));
     let mut changes = Vec::new();
     for _ in 0..3 {
-        segment.request_times(ip(HOST), 2);
-        changes.extend(segment.run_readings(1));
+        segment.send_requests(ip(HOST), 2);
+        changes.extend(segment.advance_periods(1));
     }
     let Incident { issue, figures, .. } = &changes[0];
     assert_eq!(
@@ -39,10 +42,10 @@ fn next_hop_advice_matches_address_family() {
             Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(hop)]));
         segment.reply(hop, MAC_A);
         segment.add_bindings(hop, MAC_A, SOURCE_AND_BLUE);
-        let mut changes = segment.run_readings(1);
+        let mut changes = segment.advance_periods(1);
         for _ in 0..4 {
-            segment.request_times(ip(hop), 2);
-            changes.extend(segment.run_readings(1));
+            segment.send_requests(ip(hop), 2);
+            changes.extend(segment.advance_periods(1));
         }
         let issue = &changes[0].issue;
         assert_eq!(issue.cause, Cause::NoAnswer);
@@ -56,12 +59,12 @@ fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
     segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
     // One request per router every 4 s can be explained by probes. Ten every 2 s cannot.
     for _ in 0..8 {
-        segment.request_times(ip(HOST), 3);
-        assert_eq!(segment.run_readings(2), []);
+        segment.send_requests(ip(HOST), 3);
+        assert_eq!(segment.advance_periods(2), []);
     }
     for _ in 0..3 {
-        segment.request_times(ip(HOST), 10);
-        segment.run_readings(1);
+        segment.send_requests(ip(HOST), 10);
+        segment.advance_periods(1);
     }
     assert_eq!(segment.first_open().cause, Cause::NoAnswer);
 }
@@ -70,9 +73,10 @@ fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
 fn late_probe_round_spanning_two_readings_is_ignored() {
     let mut segment = fast_aging_segment();
     segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
+    // A round has one probe from each of the three routers. The first round is split in two.
     for requests in [1, 2, 3, 3, 3] {
-        segment.request_times(ip(HOST), requests);
-        assert_eq!(segment.run_readings(1), []);
+        segment.send_requests(ip(HOST), requests);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -80,20 +84,22 @@ fn late_probe_round_spanning_two_readings_is_ignored() {
 fn probes_batched_by_stall_are_ignored() {
     let mut segment = fast_aging_segment();
     segment.add_bindings(HOST, MAC_A, SOURCE_ONLY);
-    segment.request_times(ip(HOST), 5);
-    segment.run_readings(2);
+    // After a stall, a single reading contains several rounds of probes.
+    segment.send_requests(ip(HOST), 5);
+    segment.advance_periods(2);
     segment.request(ip(HOST));
-    assert_eq!(segment.run_readings(2), []);
+    assert_eq!(segment.advance_periods(2), []);
 }
 
 #[test]
 fn probe_packet_in_after_row_expiry_is_ignored() {
+    // The routers have no rows for `HOST`, as if the rows had just expired.
     let mut segment = fast_aging_segment();
     for router in segment.group.followers.clone() {
         segment.request_packet_in(&router.external_port, ip(HOST));
-        segment.request_times(ip(HOST), 5);
+        segment.send_requests(ip(HOST), 5);
     }
-    assert_eq!(segment.run_readings(10), []);
+    assert_eq!(segment.advance_periods(10), []);
 }
 
 #[test]
@@ -106,9 +112,9 @@ fn requests_for_non_neighbour_addresses_are_ignored() {
         // The node address, another host address, the unspecified one, and a masquerade address.
         for address in [node, ip("172.18.0.60"), ip("0.0.0.0"), ip("169.254.0.4")] {
             segment.request_packet_in(&port, address);
-            segment.request_times(address, 2);
+            segment.send_requests(address, 2);
         }
-        assert_eq!(segment.run_readings(1), []);
+        assert_eq!(segment.advance_periods(1), []);
     }
 }
 
@@ -118,7 +124,7 @@ fn announce_only_host_raises_answer_lost() {
     for _ in 0..4 {
         segment.request(ip(HOST));
         segment.send(ip(HOST), MAC_A, Some("eth1"), ANNOUNCEMENT);
-        segment.run_readings(1);
+        segment.advance_periods(1);
     }
     let [(Cause::AnswerLost, HOST, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
@@ -129,14 +135,15 @@ fn announce_only_host_raises_answer_lost() {
 #[test]
 fn short_lived_rows_prove_replies_are_learnt() {
     let mut segment = Segment::new();
-    // Resolves `HOST` while rows for `learnt` are added and deleted. Returns the open causes.
-    let mut resolve = |learnt: &str| {
+    // `HOST` replies to a request, and rows for `row_ip` are added and deleted again. Returns the
+    // causes of the open incidents.
+    let mut resolve = |row_ip: &str| {
         segment.request(ip(HOST));
         segment.reply(HOST, MAC_A);
-        for row in segment.add_bindings(learnt, MAC_A, ALL_ROUTERS) {
+        for row in segment.add_bindings(row_ip, MAC_A, ALL_ROUTERS) {
             segment.mirror.remove(row, segment.now);
         }
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment
             .open_incidents()
             .iter()
@@ -146,7 +153,8 @@ fn short_lived_rows_prove_replies_are_learnt() {
     for _ in 0..10 {
         assert_eq!(resolve(HOST), []);
     }
-    // Earlier deletions, and deletions for other addresses, must not mask a fault.
+    // Earlier deletions, and deletions for other addresses, must not mask a fault. The incident
+    // opens after the second reply that produces no row for `HOST`.
     assert_eq!(resolve("172.18.0.222"), []);
     assert_eq!(resolve("172.18.0.222"), [Cause::AnswerLost]);
 }
@@ -156,17 +164,19 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
     let mut segment = Segment::new();
     let hop = ip("10.255.255.1");
     segment.group.on_link = Arc::new(OnLink::new(["10.0.0.3/8".parse().unwrap()], [hop]));
+    let first_target = Ipv4Addr::new(10, 1, 0, 0).to_bits();
     for round in 0..4_u32 {
-        segment.requested.retain(|address, _| *address == hop);
+        segment
+            .request_counters
+            .retain(|address, _| *address == hop);
         for host in 0..4_000 {
-            segment
-                .request(std::net::Ipv4Addr::from_bits(0x0a01_0000 + round * 4_000 + host).into());
+            segment.request(Ipv4Addr::from_bits(first_target + round * 4_000 + host).into());
         }
         segment.request(hop);
         // Keep one neighbour active so that the routers are not considered cut off.
         let uplink = Arc::clone(segment.group.uplink_name());
         segment.send(ip("10.0.0.9"), MAC_A, Some(&uplink), REQUEST);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         // The table holds 4,096 addresses, plus the next hop.
         assert!(segment.requests.targets().count() <= 4_097);
     }
@@ -186,11 +196,7 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
 
 #[test]
 fn advice_matches_agent_mode() {
-    let hints = [
-        "neighsteer status",
-        "neighsteer resume",
-        "an agent that steers",
-    ];
+    let hints = ["neighsteer status", "neighsteer resume", "with steering on"];
     let [status_hint, resume_hint, steer_hint] = hints;
     for (mode, old_mac_hint, scan_hint) in [
         (AgentMode::Observing, None, Some(steer_hint)),
@@ -212,13 +218,13 @@ fn advice_matches_agent_mode() {
         let mut segment = Segment::new();
         segment.mode = mode;
         segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
-        segment.run_readings(2);
+        segment.advance_periods(2);
         segment.reply("172.18.0.9", MAC_B);
         for _ in 0..5 {
             for host in 100..120 {
                 segment.request([172, 18, 0, host].into());
             }
-            segment.run_readings(1);
+            segment.advance_periods(1);
         }
         let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
         let open: Vec<_> = segment
@@ -235,8 +241,9 @@ fn advice_matches_agent_mode() {
 }
 
 #[test]
-fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
-    for (mode, rows, requests, is_incident) in [
+fn missing_follower_rows_are_reported_if_another_program_steers() {
+    // The incident opens on the third request.
+    for (mode, routers_with_row, requests, is_incident) in [
         (AgentMode::StandingDown, SOURCE_ONLY, 3, true),
         (AgentMode::StandingDown, SOURCE_ONLY, 2, false),
         (AgentMode::StandingDown, ALL_ROUTERS, 9, false),
@@ -252,11 +259,11 @@ fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
-        segment.add_bindings(HOST, MAC_A, rows);
+        segment.add_bindings(HOST, MAC_A, routers_with_row);
         for _ in 0..requests {
             segment.request(ip(HOST));
             segment.reply(HOST, MAC_A);
-            segment.run_readings(1);
+            segment.advance_periods(1);
         }
         let causes: Vec<_> = segment
             .open_incidents()
@@ -270,7 +277,7 @@ fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
         };
         assert_eq!(
             causes, expected,
-            "{mode:?}, {rows} rows, {requests} requests"
+            "{mode:?}, {routers_with_row} rows, {requests} requests"
         );
     }
 }
@@ -284,23 +291,24 @@ fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
     segment.add_bindings(gateway, MAC_A, ALL_ROUTERS);
     segment.reply(gateway, MAC_A);
     for _ in 0..4 {
-        segment.run_readings(1);
-        segment.request_times(ip(gateway), 2);
+        segment.advance_periods(1);
+        segment.send_requests(ip(gateway), 2);
     }
-    segment.run_readings(1);
-    // Answered traffic (`count: 0`) only closes the incident if it went
-    // through the gateway's MAC.
+    segment.advance_periods(1);
+    // A remote host has answered every connection attempt. This only closes the incident if the
+    // attempts went through the gateway's MAC.
+    let unanswered_attempts = 0;
     for (forwarder, open_count) in [(MAC_B, 1), (MAC_A, 0)] {
         segment.attempts = vec![Attempts {
             address: ip("198.51.100.1"),
             mac: forwarder,
-            count: 0,
+            count: unanswered_attempts,
             first: segment.now.at,
             last: segment.now.at,
             has_answered: true,
             silent_since: None,
         }];
-        segment.run_readings(12);
+        segment.advance_periods(12);
         assert_eq!(
             segment.open_incidents().len(),
             open_count,
@@ -318,12 +326,13 @@ fn subnet_sweep_raises_single_incident() {
         let mut opened = Vec::new();
         for reading in 0..40_u8 {
             // Eight batches start one reading apart, and each is requested in three readings.
-            for batch in reading.saturating_sub(2)..=reading.min(7) {
+            let is_active = |batch: &u8| (*batch..*batch + 3).contains(&reading);
+            for batch in (0..8).filter(is_active) {
                 for host in 1..=per_reading {
-                    segment.request_times([172, 18, 1 + batch, host].into(), 2);
+                    segment.send_requests([172, 18, 1 + batch, host].into(), 2);
                 }
             }
-            let changes = segment.run_readings(1);
+            let changes = segment.advance_periods(1);
             opened.extend(
                 changes
                     .iter()
@@ -340,9 +349,9 @@ fn subnet_sweep_raises_single_incident() {
 fn diagnose_mac_change(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
     segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
     segment.add_bindings(hop, MAC_A, ALL_ROUTERS);
-    segment.run_readings(2);
+    segment.advance_periods(2);
     segment.send(ip(hop), MAC_B, Some("eth1"), frames);
-    let issue = segment.run_readings(4).remove(0).issue;
+    let issue = segment.advance_periods(4).remove(0).issue;
     assert_eq!(issue.cause, Cause::OldMac);
     issue
 }
@@ -378,17 +387,17 @@ fn local_gateway_is_cut_off_only_if_host_entry_is_stale() {
 #[test]
 fn local_gateway_reports_stale_udn_only_with_egress_ip() {
     // Both followers keep the old MAC. Either both of them lack an EgressIP, or only one does.
-    for (without_egress_ip, incidents) in [(2, 0), (1, 1)] {
+    for (ports_without_egress_ip, incidents) in [(2, 0), (1, 1)] {
         let mut segment = Segment::new();
         segment.is_local_gateway = true;
-        let followers = segment.group.followers.iter().take(without_egress_ip);
-        segment.next_hops.without_egress_ip = followers
+        let followers = segment.group.followers.iter().take(ports_without_egress_ip);
+        segment.next_hops.ports_without_egress_ip = followers
             .map(|router| Arc::clone(&router.external_port))
             .collect();
         segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
-        segment.run_readings(2);
+        segment.advance_periods(2);
         segment.reply(HOST, MAC_B);
         segment.add_bindings(HOST, MAC_B, SOURCE_ONLY);
-        assert_eq!(segment.run_readings(4).len(), incidents);
+        assert_eq!(segment.advance_periods(4).len(), incidents);
     }
 }

@@ -21,12 +21,12 @@ impl Segment {
     }
 
     /// Simulates 10 s of unanswered requests for `addresses`, and returns the open incidents.
-    fn lose_requests(&mut self, addresses: &[&str]) -> Vec<Incident> {
+    fn incidents_after_unanswered_requests(&mut self, addresses: &[&str]) -> Vec<Incident> {
         for _ in 0..5 {
             for address in addresses {
-                self.request_times(ip(address), 10);
+                self.send_requests(ip(address), 10);
             }
-            self.run_readings(1);
+            self.advance_periods(1);
         }
         self.incidents.open().cloned().collect()
     }
@@ -40,7 +40,7 @@ fn dead_gateway_is_reported_but_drained_node_is_not() {
         zone.route(family.subnets[0], family.hops[0]);
         let hops = [family.hops[0], family.default_gateway];
         zone.group.on_link = Arc::new(OnLink::new(zone.group.on_link.networks(), hops.map(ip)));
-        let open = Segment::from_zone(&zone).lose_requests(&hops);
+        let open = Segment::from_zone(&zone).incidents_after_unanswered_requests(&hops);
         let [incident] = open.as_slice() else {
             panic!("{open:?}");
         };
@@ -54,7 +54,7 @@ fn next_hop_withdrawn_by_bfd_is_not_reported() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "up"]);
         assert_eq!(
-            Segment::from_zone(&zone).lose_requests(&family.hops[..1]),
+            Segment::from_zone(&zone).incidents_after_unanswered_requests(&family.hops[..1]),
             []
         );
     }
@@ -64,7 +64,7 @@ fn next_hop_withdrawn_by_bfd_is_not_reported() {
 fn dead_ecmp_hop_without_bfd_is_reported_as_partial_loss() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, [NO_BFD, NO_BFD]);
-        let open = Segment::from_zone(&zone).lose_requests(&family.hops[..1]);
+        let open = Segment::from_zone(&zone).incidents_after_unanswered_requests(&family.hops[..1]);
         let Diagnosis { effect, advice, .. } = &open[0].issue;
         assert!(
             effect.starts_with("the connections that ECMP sends through"),
@@ -79,10 +79,10 @@ fn bfd_down_stays_open_until_any_session_recovers() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
         let mut segment = Segment::from_zone(&zone);
-        // Nothing is reported during the handshake grace period.
-        assert_eq!(segment.run_readings(2), []);
+        // Nothing is reported at first, because a new BFD session needs time to come up.
+        assert_eq!(segment.advance_periods(2), []);
         segment.update_routes(&zone);
-        let new_incidents = segment.run_readings(1);
+        let new_incidents = segment.advance_periods(1);
         let [incident] = new_incidents.as_slice() else {
             panic!("{new_incidents:?}");
         };
@@ -105,7 +105,7 @@ fn bfd_down_stays_open_until_any_session_recovers() {
         assert_eq!(incident.figures.as_ref().unwrap().networks, ["default"]);
 
         segment.update_routes(&Zone::with_external_gateways(family, ["down", "up"]));
-        segment.run_readings(7);
+        segment.advance_periods(7);
         assert_eq!(segment.open_incidents(), []);
     }
 }
@@ -114,7 +114,7 @@ fn bfd_down_stays_open_until_any_session_recovers() {
 fn no_answer_supersedes_bfd_down_when_all_hops_are_dead() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
-        let open = Segment::from_zone(&zone).lose_requests(&family.hops);
+        let open = Segment::from_zone(&zone).incidents_after_unanswered_requests(&family.hops);
         let causes = open.iter().map(|incident| incident.issue.cause);
         assert_eq!(causes.collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
         assert!(open[0].issue.effect.starts_with("BFD has withdrawn"));
@@ -129,5 +129,8 @@ fn drained_nodes_are_not_mistaken_for_scan() {
         zone.route(&format!("10.244.{subnet}.0/24"), node);
     }
     let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
-    assert_eq!(Segment::from_zone(&zone).lose_requests(&nodes), []);
+    assert_eq!(
+        Segment::from_zone(&zone).incidents_after_unanswered_requests(&nodes),
+        []
+    );
 }

@@ -14,15 +14,11 @@ fn full_fdb_reports_busiest_port_when_listing_is_available() {
         ),
         (None, " entries"),
     ] {
-        let snapshot = FdbSnapshot {
-            entries: 16,
-            most: 16,
-            ports,
-        };
+        let snapshot = FdbSnapshot::new(16, 16, ports);
         segment
-            .forwarding
+            .fdb_history
             .update(snapshot, &segment.neighbours, segment.now.at);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         let (_, _, what) = segment.open_incidents()[0];
         assert!(what.ends_with(expected_suffix), "{what}");
     }
@@ -52,7 +48,7 @@ fn scan_limit_is_advised_only_for_arp_scans() {
             segment.request_packet_in(&port, address);
             segment.request(address);
         }
-        segment.run_readings(2);
+        segment.advance_periods(2);
         assert_eq!(
             segment.only_incident().advice.contains("--scan-limit"),
             is_advised

@@ -27,6 +27,7 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let group = &topology.groups[0];
     let neighbor = "172.18.0.9".parse().unwrap();
     let uplink = &group.uplink.name;
+    // Only the source has a binding, and our flows steer the reply to it.
     let mut evidence = Evidence {
         group,
         gateway: &Gateway::for_group(group),
@@ -55,15 +56,15 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         },
         reply: ReplyPath {
             source: true,
-            is_switched: true,
+            // The bridge's MAC has a static FDB entry.
             is_pinned: true,
             steering: Steering::Ours,
-            ..ReplyPath::default()
+            ..ReplyPath::default().with_hits_normal(true)
         },
         port_before: None,
         is_behind_uplink: false,
         is_standing_down: false,
-        current_routers: 0,
+        routers_with_current_mac: 0,
         reply_flow: None,
         is_reply_output: false,
         is_managers_flow: false,
@@ -99,10 +100,12 @@ fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
         (false, false, Outcome::Wrong),
     ] {
         let checks = run_checks(|evidence| {
+            // The reply reaches the router without `NORMAL`, so the bridge never learns the
+            // neighbour's port and floods the router's packets.
             evidence.port = None;
-            evidence.egress.is_switched = true;
+            evidence.egress = evidence.egress.clone().with_hits_normal(true);
             evidence.reply.router = true;
-            evidence.reply.is_switched = false;
+            evidence.reply = evidence.reply.with_hits_normal(false);
             evidence.reply.is_over_limit = is_over_limit;
             evidence.after = [Some(CURRENT_MAC); 2];
             evidence.is_managers_flow = is_managers_flow;
@@ -212,11 +215,12 @@ fn stale_binding_fails_unless_redirected() {
 
 #[test]
 fn binding_to_physical_mac_of_virtual_router_passes() {
+    let physical_mac = STALE_MAC;
     let checks = run_checks(|evidence| {
-        evidence.before = [Some(STALE_MAC); 2];
+        evidence.before = [Some(physical_mac); 2];
         evidence.after = [Some(CURRENT_MAC); 2];
         if let OnWire::Probed(frames) = &mut evidence.wire {
-            frames[0].source = STALE_MAC;
+            frames[0].source = physical_mac;
         }
     });
     assert_eq!(verdict(&checks), Outcome::Ok, "{checks:?}");
@@ -243,17 +247,17 @@ fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
 
 #[test]
 fn stale_fdb_entry_is_reported_but_fails_only_if_used() {
-    for (is_switched, is_corrected) in [(true, true), (true, false), (false, true)] {
+    for (hits_normal, is_corrected) in [(true, true), (true, false), (false, true)] {
         let checks = run_checks(|evidence| {
             let localnet = Some(Arc::clone(&evidence.group.secondary[0].name));
-            evidence.egress.is_switched = is_switched;
+            evidence.egress = evidence.egress.clone().with_hits_normal(hits_normal);
             if !is_corrected {
                 evidence.port.clone_from(&localnet);
             }
             evidence.port_before = localnet;
             evidence.is_behind_uplink = true;
         });
-        let outcome = if is_switched {
+        let outcome = if hits_normal {
             Outcome::Wrong
         } else {
             Outcome::Note
@@ -309,7 +313,8 @@ fn local_gateway_advice_uses_per_network_routing_table() {
     let topology = node.topology();
     let northbound = node.northbound().unwrap();
     let group = &topology.groups[0];
-    for (router, port) in [
+    // The advised command ends with the network's management port, which it looks up for a UDN.
+    for (router, expected_advice) in [
         (&group.source, "iif ovn-k8s-mp0`"),
         (&group.followers[0], "iface-id=k8s-blue_blue.net_node-1)`"),
     ] {
@@ -321,7 +326,12 @@ fn local_gateway_advice_uses_per_network_routing_table() {
             "192.0.2.1".parse().unwrap(),
         );
         assert!(
-            route.check.advice.as_ref().unwrap().contains(port),
+            route
+                .check
+                .advice
+                .as_ref()
+                .unwrap()
+                .contains(expected_advice),
             "{route:?}"
         );
     }
@@ -336,7 +346,7 @@ fn partially_learnt_mac_is_blamed_on_meter() {
         evidence.agent = Agent::Observing;
         evidence.reply.steering = Steering::None;
         evidence.reply.router = true;
-        evidence.current_routers = 2;
+        evidence.routers_with_current_mac = 2;
     });
     let binding_check = &checks[1];
     let advice = binding_check.advice.as_ref().unwrap();

@@ -48,7 +48,7 @@ fn advice_never_suggests_rerunning_why() {
         let incident = json!({
             "cause": cause,
             "subject": IPV4,
-            "advice": "run `neighsteer why`; a new firewall rule looks the same",
+            "advice": "run `neighsteer why`; a new firewall rule would cause the same symptoms",
         });
         let [unanswered, ..] = checks_by_scenario(incident, IPV4);
         let advice = unanswered[0].advice.as_ref().unwrap();

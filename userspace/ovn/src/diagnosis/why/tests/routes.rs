@@ -2,14 +2,14 @@
 //! networks.
 
 use super::*;
-use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
+use crate::model::routes::tests::{FAMILIES, Family as FamilyAddresses, Zone as TestNode, ip};
 
 /// The BFD states of a policy that has no BFD sessions.
 const NO_BFD: &[&str] = &[];
 
-fn pod_route(zone: &Zone, family: Family) -> Route {
-    let group = &zone.group;
-    let northbound = zone.northbound();
+fn pod_route(node: &TestNode, family: FamilyAddresses) -> Route {
+    let group = &node.group;
+    let northbound = node.northbound();
     let gateway = Gateway::for_group(group);
     let pod = [ip(family.pod)];
     let remote = ip(family.remote);
@@ -18,7 +18,7 @@ fn pod_route(zone: &Zone, family: Family) -> Route {
 
 #[test]
 fn skips_bfd_down_hops_and_fails_if_none_remain() {
-    for family @ Family { hops, .. } in FAMILIES {
+    for family @ FamilyAddresses { hops, .. } in FAMILIES {
         for (bfd_states, outcome, next_hops, expected_text) in [
             (
                 ["up", "up"],
@@ -44,10 +44,13 @@ fn skips_bfd_down_hops_and_fails_if_none_remain() {
                 ),
             ),
         ] {
-            let mut by_policy = Zone::new();
+            let mut by_policy = TestNode::new();
             by_policy.reroute(&hops, &bfd_states);
-            for zone in [Zone::with_external_gateways(family, bfd_states), by_policy] {
-                let route = pod_route(&zone, family);
+            for node in [
+                TestNode::with_external_gateways(family, bfd_states),
+                by_policy,
+            ] {
+                let route = pod_route(&node, family);
                 assert_eq!(route.check.outcome, outcome, "{route:?}");
                 assert!(route.check.found.contains(&expected_text), "{route:?}");
                 assert_eq!(
@@ -62,9 +65,9 @@ fn skips_bfd_down_hops_and_fails_if_none_remain() {
 #[test]
 fn bfd_outage_is_ignored_when_policy_reroutes() {
     for family in FAMILIES {
-        let mut zone = Zone::with_external_gateways(family, ["down", "down"]);
-        zone.reroute(&[family.default_gateway], NO_BFD);
-        let check = pod_route(&zone, family).check;
+        let mut node = TestNode::with_external_gateways(family, ["down", "down"]);
+        node.reroute(&[family.default_gateway], NO_BFD);
+        let check = pod_route(&node, family).check;
         assert!(
             check.outcome == Outcome::Ok && !check.found.contains("BFD"),
             "{check:?}"
@@ -75,12 +78,12 @@ fn bfd_outage_is_ignored_when_policy_reroutes() {
 #[test]
 fn off_link_next_hop_is_skipped_and_reported() {
     for (family, hop) in FAMILIES.into_iter().zip(["203.0.113.1", "2001:db8:f::1"]) {
-        let mut by_route = Zone::new();
-        let mut by_policy = Zone::new();
+        let mut by_route = TestNode::new();
+        let mut by_policy = TestNode::new();
         by_route.route_without_port(family.remote, hop);
         by_policy.reroute(&[hop], NO_BFD);
-        for zone in [by_route, by_policy] {
-            let route = pod_route(&zone, family);
+        for node in [by_route, by_policy] {
+            let route = pod_route(&node, family);
             assert_eq!(route.neighbors, [ip(family.default_gateway)]);
             let expected_text = format!("northd ignores the next hop {hop} of the");
             assert!(route.check.found.contains(&expected_text), "{route:?}");
@@ -93,17 +96,17 @@ fn dead_next_hop_note_explains_bfd_state() {
     for family in FAMILIES {
         // An empty status means that the route has no BFD session.
         for (status, cause) in [("", "without BFD"), ("up", "does not say `down`")] {
-            let zone = Zone::with_external_gateways(family, [status; 2]);
-            let hops = pod_route(&zone, family).neighbors;
+            let node = TestNode::with_external_gateways(family, [status; 2]);
+            let hops = pod_route(&node, family).neighbors;
             let note =
-                explain_dead_next_hop(&zone.northbound(), &zone.group.source, &hops, hops[0]);
+                explain_dead_next_hop(&node.northbound(), &node.group.source, &hops, hops[0]);
             let found = note.unwrap().found;
             let others = format!("the others to {}", hops[1]);
             assert!(found.contains(cause) && found.contains(&others), "{found}");
         }
-        let zone = Zone::new();
+        let node = TestNode::new();
         let only = ip(family.default_gateway);
-        let note = explain_dead_next_hop(&zone.northbound(), &zone.group.source, &[only], only);
+        let note = explain_dead_next_hop(&node.northbound(), &node.group.source, &[only], only);
         assert_eq!(note, None);
     }
 }
@@ -129,7 +132,7 @@ fn service_address_is_attributed_to_owning_network() {
         (
             &group.source,
             ["172.18.0.50", "fd00:172:18::50"],
-            "plain/ext: no neighbour on br-ex is resolved for it",
+            "plain/ext: there is no neighbour on br-ex to check",
         ),
     ] {
         for address in addresses {

@@ -54,8 +54,8 @@ impl Mirror {
         self.counters.skips.add(reason, skipped_rows);
     }
 
-    /// Frees a neighbour's share of the limit after one age threshold. Called when its source row
-    /// is deleted or it is no longer mirrored.
+    /// Stops counting a neighbour towards the limit once a row's lifetime has passed. Called when its
+    /// source row is deleted or it is no longer mirrored.
     pub(super) fn schedule_admission_expiry(&mut self, ip: IpAddr, now: Now) {
         let until = now.at.after(self.row_lifetime_ms(ip));
         self.admission.on_source_row_gone(ip, until);
@@ -80,7 +80,7 @@ impl Mirror {
     }
 
     /// Admits waiting neighbours in place of expired ones, and queues their rows.
-    pub(super) fn admit_waiting(&mut self, now: Now) {
+    pub(super) fn admit_waiting_neighbours(&mut self, now: Now) {
         let on_link = &self.group.members.on_link;
         let admitted = self
             .admission
@@ -96,7 +96,7 @@ impl Mirror {
     pub(super) fn record_move(&mut self, ip: IpAddr, old_mac: Mac, new_mac: Mac, now: Now) {
         let macs = [old_mac, new_mac];
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let flap_backoff = self.settings.moving;
+        let flap_backoff = self.settings.flap_backoff();
         let starts_backoff = self.macs.flaps.record_move(ip, macs, flap_backoff, now.at);
         if starts_backoff || !is_next_hop {
             return;

@@ -74,7 +74,7 @@ impl Mirror {
     /// Returns the reason that follower rows for `ip` are not being corrected, if any.
     #[must_use]
     pub fn skip_reason(&self, ip: IpAddr, now: Now) -> Option<Skip> {
-        match self.view(ip, now) {
+        match self.neighbour_view(ip, now) {
             Err(skip) => Some(skip),
             Ok(_) if self.macs.is_disputed(ip) => Some(Skip::HeldBack),
             Ok(_) => None,
@@ -102,19 +102,19 @@ impl Mirror {
             .collect()
     }
 
-    /// Returns how many neighbours `Settings::neighbours` excludes, followed by the limit itself.
-    /// The count is only non-zero in `all` mode.
+    /// The mirror copies at most `Settings::neighbours` neighbours. Returns how many are left out
+    /// because of that limit, and the limit.
     #[must_use]
     pub fn excluded_count_and_limit(&self) -> (usize, usize) {
-        let waiting = match self.group.members.recipients {
-            // Followers request their own rows in this mode, so the limit excludes nobody.
+        let excluded_count = match self.group.members.recipients {
+            // Each follower resolves the neighbours that it needs, so none is left out.
             Recipients::Askers => 0,
             Recipients::All | Recipients::AskersFirst => self.admission.waiting_count(),
         };
-        (waiting, self.admission.max)
+        (excluded_count, self.admission.max)
     }
 
-    /// The external port of a member.
+    /// Returns the external port of the router whose rows are stored under `slot`.
     fn port_name(&self, slot: Slot) -> Option<&Arc<str>> {
         let member = if self.group.source == Some(slot) {
             self.group.members.source.as_ref()

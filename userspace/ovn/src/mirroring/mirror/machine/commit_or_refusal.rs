@@ -22,19 +22,23 @@ const MONITOR_TIMEOUT_MS: u64 = 2_000;
 
 impl Mirror {
     /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
-    /// `missed` lists the indices of updates that matched no row. Those rows are treated as
+    /// `unmatched_updates` lists the indices of updates that matched no row. Those rows are treated as
     /// deleted.
-    pub fn on_commit(&mut self, id: BatchId, missed: &[usize], now: Now) {
-        for row in self.writer.missed_rows(id, missed) {
+    pub fn on_commit(&mut self, id: BatchId, unmatched_updates: &[usize], now: Now) {
+        for row in self.writer.missed_rows(id, unmatched_updates) {
             self.counters.errors.rows_missed += 1;
             self.remove(row, now);
         }
 
         let monitor_deadline = now.at.after(MONITOR_TIMEOUT_MS);
         let is_redundant = |key, write: &RowWrite| self.table.is_redundant(key, write);
-        let committed =
-            self.writer
-                .on_commit(id, missed, now.at, |_| monitor_deadline, is_redundant);
+        let committed = self.writer.on_commit(
+            id,
+            unmatched_updates,
+            now.at,
+            |_| monitor_deadline,
+            is_redundant,
+        );
         let Some(committed) = committed else {
             return;
         };
@@ -52,9 +56,9 @@ impl Mirror {
 
         // Rows that the monitor has already reported may have changed again while in flight.
         for ip in &ips {
-            let view = self.view(*ip, now).ok();
+            let view = self.neighbour_view(*ip, now).ok();
             for key in committed.settled.range(keys_for(*ip)) {
-                // The source's own row is only writable while a frame overrides its MAC.
+                // The mirror writes the source's own row only to apply a MAC seen in ARP or NDP.
                 if let Some(view) = &view
                     && (self.group.source != Some(key.slot) || self.writable_router(*key).is_some())
                 {
@@ -78,7 +82,7 @@ impl Mirror {
         };
         // Rows that merely shared the transaction with an offending one need no backoff.
         self.requeue(refused.others);
-        for (key, until) in refused.at_fault {
+        for (key, until) in refused.offending {
             self.recheck_timers.schedule(key.ip, until);
             self.record_latency(key.ip, now);
         }
@@ -97,7 +101,7 @@ impl Mirror {
         if !self.is_copied_to_all(ip) || self.requests.copies_delayed_until(ip, now.at).is_none() {
             return false;
         }
-        let Ok(view) = self.view(ip, now) else {
+        let Ok(view) = self.neighbour_view(ip, now) else {
             return false;
         };
         self.group.followers.keys().any(|&slot| {

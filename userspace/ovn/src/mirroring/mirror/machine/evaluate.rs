@@ -43,7 +43,7 @@ pub(super) enum Decision {
 
 impl Mirror {
     /// Builds the [`NeighbourView`] for a neighbour, or returns the reason it is not mirrored.
-    pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<NeighbourView, Skip> {
+    pub(super) fn neighbour_view(&self, ip: IpAddr, now: Now) -> Result<NeighbourView, Skip> {
         let binding = self.effective_binding(ip);
         let has_source_row = binding.is_some();
         // Without a source row, only the MAC from a frame is known. The rest are placeholders.
@@ -59,8 +59,8 @@ impl Mirror {
             .or_else(binding_from_claim)
             .ok_or(Skip::SourceGone)?;
         // A frame that set the MAC also shows that the neighbour was alive at that time.
-        if let Some(decided_at) = self.macs.decided_at(ip) {
-            source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided_at));
+        if let Some(mac_chosen_at) = self.macs.mac_chosen_at(ip) {
+            source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(mac_chosen_at));
         }
 
         let members = &self.group.members;
@@ -109,7 +109,7 @@ impl Mirror {
         let need = decide(&binding, row, router.datapath, thresholds, view.now);
 
         if !self.is_responsible_for(key, need, view) {
-            return Decision::Skip(Skip::NotAsked, None);
+            return Decision::Skip(Skip::LEFT_TO_OVN, None);
         }
         if let Need::Nothing(skip, due_wall_ms) = need {
             let retry_at = due_wall_ms.map(|due| {
@@ -134,6 +134,7 @@ impl Mirror {
         if !view.has_source_row || self.group.source == Some(key.slot) {
             return false;
         }
+        // The search starts at this follower, so it finds this one if it needs a copy.
         let needs_own_copy =
             need == Need::Insert && self.next_follower_needing_copy(key) == Some(key.slot);
         needs_own_copy || self.is_copied_to_all(key.ip)
@@ -157,7 +158,8 @@ impl Mirror {
             Need::Refresh(_) | Need::Nothing(..) => None,
         };
         let row_delayed_until = match (self.requests.learning_deadline(key, at), need) {
-            // A packet is waiting for this row, so skip the delay that normally follows a deletion.
+            // A packet is waiting for this row, so wait only until OVN's deadline for creating it.
+            // The delay that normally follows a deletion does not apply.
             (Some(until), Need::Insert) => {
                 if at < until {
                     Some(until)
@@ -165,9 +167,10 @@ impl Mirror {
                     None
                 }
             }
-            _ => self
-                .repair_holds
-                .held_until(key, need, self.settings.correction_ms, at),
+            _ => {
+                self.repair_delays
+                    .next_write_allowed_at(key, need, self.settings.correction_ms, at)
+            }
         };
         let backoff_until = self.writer.refused.until(&key, at);
         let delays = [neighbour_delayed_until, row_delayed_until, backoff_until];
@@ -177,7 +180,7 @@ impl Mirror {
     /// Evaluates one row, and queues its neighbour if the row has to be written.
     pub(super) fn evaluate(&mut self, key: Key, view: &NeighbourView) {
         let is_propagating = self.pending_copies.contains_key(&key.ip);
-        let cause = match self.due_write_or_defer(key, view) {
+        let cause = match self.select_write_or_defer(key, view) {
             None => return,
             Some(Need::Correct(_)) if is_propagating => Cause::MacChange,
             Some(Need::Insert | Need::Correct(_)) => Cause::Repair,
@@ -188,7 +191,7 @@ impl Mirror {
 
     /// Returns the write that is due for a row. Otherwise records the skip reason and schedules a
     /// re-evaluation if needed.
-    pub(super) fn due_write_or_defer(&mut self, key: Key, view: &NeighbourView) -> Option<Need> {
+    pub(super) fn select_write_or_defer(&mut self, key: Key, view: &NeighbourView) -> Option<Need> {
         match self.decide_row(key, view) {
             Decision::Skip(skip, recheck_at) => {
                 self.counters.skips.add(skip, 1);
@@ -214,7 +217,7 @@ impl Mirror {
             (Need::Insert, Cause::NewBinding) => Reason::NewBinding,
             (Need::Correct(_), Cause::NewBinding) => Reason::MacChange,
             (Need::Insert, Cause::Backfill) => Reason::Backfill,
-            (Need::Insert, _) if self.repair_holds.is_deleted(key) => Reason::PutBack,
+            (Need::Insert, _) if self.repair_delays.awaits_reinsertion(key) => Reason::PutBack,
             (Need::Insert, _) => Reason::Fill,
             (Need::Correct(_), _) => Reason::Correction,
         }

@@ -31,8 +31,7 @@ impl Mirror {
             return None;
         }
 
-        let request_count = &mut self.counters.questions;
-        *request_count += 1;
+        self.counters.count_request();
         if timestamp.is_some() {
             // The row arrived before the packet-in, so the wait is recorded as 0 ms.
             let row_wait_times = &mut self.counters.answer;
@@ -40,7 +39,10 @@ impl Mirror {
             return None;
         }
 
-        let known_mac = self.view(ip, now).ok().map(|view| view.source_binding.mac);
+        let known_mac = self
+            .neighbour_view(ip, now)
+            .ok()
+            .map(|view| view.source_binding.mac);
         let is_new = self.requests.learning_deadline(key, now.at).is_none();
         let deadline = self.requests.record_request(key, now.at)?;
         // An unanswered request stops delaying writes once its deadline has passed.
@@ -52,21 +54,22 @@ impl Mirror {
 
     /// Records a follower's broadcast request for a neighbour that the source has already learnt.
     ///
-    /// Without steering, the follower would already have a row and would not send this request. The
-    /// old MAC is therefore probed before a reply with another MAC may change any row. This does
-    /// not apply if the follower's row was deleted, since it would then send the request anyway.
+    /// An ARP proxy may answer this request with its own MAC and overwrite a correct row. Steering
+    /// adds that risk, because the follower would otherwise have a row and send no request. So the
+    /// mirror probes the old MAC before it accepts a different one from a reply. The exception is a
+    /// follower whose row was deleted, which would send the request even without steering.
     pub(crate) fn expect_replies(&mut self, port: &str, ip: IpAddr, now: Now) {
         if let Some(key) = self.table.slot_of(port).map(|slot| Key { ip, slot })
             && self.table.source_binding(ip).is_some()
             && !self.table.contains(key)
-            && !self.repair_holds.is_deleted(key)
+            && !self.repair_delays.awaits_reinsertion(key)
         {
             self.macs.expect_replies(ip, now.at);
         }
     }
 
-    /// Drains up to 64 neighbours whose source binding was added or changed while a follower was
-    /// waiting for them.
+    /// Drains the neighbours whose source binding was added or changed while a follower was
+    /// waiting for them. At most 64 are collected between calls.
     pub fn take_resolved(&mut self) -> BTreeMap<IpAddr, Mac> {
         std::mem::take(&mut self.resolved)
     }
@@ -109,6 +112,7 @@ impl Mirror {
     /// Returns whether every follower should have a row for `ip`. If not, OVN is responsible for
     /// creating and refreshing the rows.
     pub(super) fn is_copied_to_all(&self, ip: IpAddr) -> bool {
-        self.group.members.is_for_all(ip) && self.admission.is_admitted(ip)
+        let is_for_all_followers = self.group.members.is_for_all(ip);
+        is_for_all_followers && self.admission.is_admitted(ip)
     }
 }

@@ -15,7 +15,7 @@ impl Mirror {
 
     /// Returns `true` if the neighbour is not admitted because it is over the limit, never
     /// mirrored, or unknown.
-    pub(in crate::mirroring::mirror) fn is_not_admitted(&self, ip: IpAddr) -> bool {
+    pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
         !self.admission.is_admitted(ip)
     }
 
@@ -26,7 +26,7 @@ impl Mirror {
         followers
             .flat_map(|(slot, follower)| ips().map(move |ip| (follower, Key { ip, slot: *slot })))
             .filter(|(_, key)| {
-                let view = self.view(key.ip, now);
+                let view = self.neighbour_view(key.ip, now);
                 let decision = view.map(|view| self.decide_row(*key, &view));
                 matches!(
                     decision,

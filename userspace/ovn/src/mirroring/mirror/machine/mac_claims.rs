@@ -51,8 +51,8 @@ impl Mirror {
             self.record_move(ip, old_mac, new_mac, now);
         }
         // If a frame has determined the MAC, correct every router's row without further delay.
-        if self.macs.decided_at(ip).is_some() {
-            self.repair_holds.release(ip);
+        if self.macs.mac_chosen_at(ip).is_some() {
+            self.repair_delays.clear_for(ip);
             self.queue.push(ip, Cause::MacChange, Slot::FIRST);
         }
     }
@@ -74,6 +74,7 @@ impl Mirror {
         }
         self.table
             .non_source_macs(ip)
+            // Skip rows without a valid MAC.
             .flatten()
             .find(|mac| Some(*mac) != sender_mac)
     }
@@ -112,22 +113,23 @@ impl Mirror {
         }
     }
 
-    /// Records a request sent by the agent itself. Routers would not see the replies without the
-    /// agent, so they must not update rows the way ordinary replies do.
+    /// Records a request sent by the agent itself. Replies to it must not update rows as ordinary
+    /// replies do, because the routers would not have seen them without the agent.
     #[doc(hidden)]
     pub fn note_own_request(&mut self, ip: IpAddr, is_unicast: bool, now: Now) {
         // The source and the followers deliberately use different MACs, and no probe is running.
-        let is_split = self.macs.is_disputed(ip) && self.macs.probed_mac(ip).is_none();
-        if !is_unicast || is_split {
+        let routers_keep_different_macs =
+            self.macs.is_disputed(ip) && self.macs.probed_mac(ip).is_none();
+        if !is_unicast || routers_keep_different_macs {
             self.macs.expect_replies(ip, now.at);
         }
     }
 
     /// Updates all rows for `ip` to the MAC that healing discovered.
     ///
-    /// If `is_old_mac_dead` is set, the path would be broken without the agent. Later replies are
-    /// then applied without a probe, since they may indicate a second move. If one turns out to be
-    /// from a proxy, healing reverts it.
+    /// Set `is_old_mac_dead` if the old MAC no longer works. Later replies are then applied without
+    /// a probe, since the address may have moved again. If such a reply came from a proxy, healing
+    /// reverts the change.
     #[doc(hidden)]
     pub fn heal(&mut self, ip: IpAddr, mac: Mac, is_old_mac_dead: bool, now: Now) {
         if is_old_mac_dead {
@@ -136,7 +138,7 @@ impl Mirror {
         self.on_mac_event(ip, MacEvent::Claim(mac), now);
     }
 
-    /// Returns whether probing is keeping the sender's MAC out of the rows. Such frames must not
+    /// Returns whether the sender's MAC is being withheld from any router. If so, `frame` must not
     /// trigger a redirect.
     #[doc(hidden)]
     #[must_use]
@@ -147,7 +149,8 @@ impl Mirror {
 
     /// Recovers missed announcements by deriving claims from the eBPF program's counters.
     ///
-    /// This covers claimed IPv4 addresses and addresses that only followers have rows for.
+    /// Checks the IPv4 addresses with an earlier claim, and all addresses for which only followers
+    /// have rows.
     /// `observed_macs` returns the MACs seen for an address and when each was last seen.
     #[doc(hidden)]
     pub fn recover_missed_claims<I: Iterator<Item = (Mac, Millis)>>(
@@ -160,7 +163,7 @@ impl Mirror {
         // gratuitous ARP request does not.
         let claimed = self
             .macs
-            .claimed()
+            .tracked_neighbours()
             .filter(|(ip, _)| ip.is_ipv4())
             .map(|(ip, at)| (ip, now.wall_ms_of(at)));
         let candidates: Vec<_> = self.unknown_to_source().chain(claimed).collect();
@@ -171,8 +174,8 @@ impl Mirror {
                 && now.wall_ms_of(seen_at) > timestamp
                 && self
                     .macs
-                    .decided_at(ip)
-                    .is_none_or(|decided_at| decided_at <= seen_at)
+                    .mac_chosen_at(ip)
+                    .is_none_or(|mac_chosen_at| mac_chosen_at <= seen_at)
                 && !self.macs.rejects(ip, mac)
             {
                 self.on_mac_event(ip, MacEvent::Claim(mac), now);

@@ -40,7 +40,7 @@ use super::{
     queue::{Cause, Lane, LaneScheduler, Queue, QueueDepth},
     reasons::Reason,
     regrouping::Group,
-    repair_holds::RepairHolds,
+    repair_delays::RepairDelays,
     row_key::Key,
 };
 use crate::{
@@ -84,22 +84,22 @@ pub struct Mirror {
     admission: Admission,
     /// Rows that followers need because they keep using the shared lookup. `None` if the lookup is
     /// disabled.
-    used_pairs: Option<BTreeSet<Key>>,
+    rows_needed_by_lookup: Option<BTreeSet<Key>>,
     /// External ports of followers that have reached their row limit.
-    full_followers: BTreeSet<Arc<str>>,
+    followers_at_row_limit: BTreeSet<Arc<str>>,
     macs: NeighbourMacs,
     /// MAC changes buffered for `take_next_hop_moves`.
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,
-    /// The input for choosing the recipients. If `None`, `GroupMembers::recipients` is used as
-    /// given.
+    /// Determines which followers receive rows, and when. If `None`, `GroupMembers::recipients`
+    /// decides that instead.
     mode: Option<Mode>,
     /// Neighbours that the source has just learnt and that followers are waiting for.
     resolved: BTreeMap<IpAddr, Mac>,
     queue: Queue,
     /// Rows that the server rejected, awaiting a retry in a separate transaction.
     rejected_rows: BTreeMap<Key, Cause>,
-    repair_holds: RepairHolds,
+    repair_delays: RepairDelays,
     /// Timers for re-evaluating neighbours whose writes were delayed.
     recheck_timers: TimerQueue<IpAddr>,
     /// Pending timestamp updates for source rows whose neighbour is still used by a follower.
@@ -116,7 +116,7 @@ pub struct Mirror {
     /// When `purge_while_blocked` next drops expired state.
     purge_at: Millis,
     /// Whether the last non-urgent transaction was taken from `rejected_rows`.
-    last_turn_was_retry: bool,
+    last_transaction_was_retry: bool,
     scheduler: LaneScheduler,
     counters: Counters,
 }
@@ -199,6 +199,7 @@ impl Mirror {
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
         let (excluded_neighbours, _limit) = self.excluded_count_and_limit();
 
+        // The field names are part of the released API, so some differ from the names used here.
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
@@ -213,7 +214,6 @@ impl Mirror {
             mode: self.mode_status(),
             // Follower requests that have not produced a row yet.
             unanswered: self.requests.len(),
-            // Routers that requested more new addresses than the mirror tracks.
             ask_too_much: self.ignored_requests(),
             queued: QueueDepth {
                 urgent: self.queue.len(Lane::Urgent),

@@ -1,7 +1,8 @@
 //! Builds the mirror's next transaction from queued neighbours, retried rows and source refreshes.
 //!
 //! The queue has several *lanes*, one per priority. Each transaction is drafted from a single lane,
-//! or from rows that are being retried.
+//! or from rows that are being retried. A neighbour's rows are visited in order of `Slot`, the
+//! numeric ID of a router port.
 
 use std::net::IpAddr;
 
@@ -25,7 +26,7 @@ const MAX_EVALUATED_ROWS: usize = 16_384;
 
 /// Once this many urgent rows are queued, half of each transaction is reserved for the newest
 /// neighbours.
-const FLOOD_THRESHOLD: usize = 2_000;
+const LONG_BACKLOG_ROWS: usize = 2_000;
 
 /// Maximum size of a transaction that retries rejected rows.
 const MAX_RETRY_ROWS: usize = 40;
@@ -74,7 +75,7 @@ impl Mirror {
                 Cause::MacChange
             } else if self.pending_copies.contains_key(&ip) {
                 Cause::NewBinding
-            } else if self.repair_holds.has(ip) {
+            } else if self.repair_delays.has_record_for(ip) {
                 Cause::Repair
             } else {
                 Cause::Recheck
@@ -89,7 +90,7 @@ impl Mirror {
         if now.at >= self.compare_at {
             self.compare_at = now.at.after(self.settings.compare_ms);
             self.purge(now);
-            self.admit_waiting(now);
+            self.admit_waiting_neighbours(now);
             self.table
                 .remove_unused_ports(|slot| self.group.contains(slot));
             self.queue_all_neighbours(Cause::Compare, Slot::FIRST);
@@ -113,7 +114,7 @@ impl Mirror {
 
     fn purge(&mut self, now: Now) {
         self.purge_at = now.at.after(self.settings.compare_ms);
-        self.repair_holds.purge(now.at);
+        self.repair_delays.purge(now.at);
         self.writer.refused.purge(now.at);
         self.purge_macs(now.at);
         self.requests.purge(now.at);
@@ -122,7 +123,7 @@ impl Mirror {
     /// Adds the next scheduled rows to `draft`. Returns `false` if there was nothing to evaluate.
     fn draft_next(&mut self, now: Now, draft: &mut Draft) -> bool {
         // If the server did not name the bad row in a failed transaction, retry it in halves.
-        if let Some(half) = self.writer.pop_half() {
+        if let Some(half) = self.writer.pop_retry_batch() {
             for (key, reason) in half {
                 self.retry_row(key, reason.into(), now, draft);
             }
@@ -147,8 +148,9 @@ impl Mirror {
 
         // Alternate between rejected rows and the lanes. If the lanes are empty, continue with
         // rejected rows.
-        self.last_turn_was_retry = has_rejected_rows && !self.last_turn_was_retry;
-        if !self.last_turn_was_retry {
+        let is_retry_turn = has_rejected_rows && !self.last_transaction_was_retry;
+        self.last_transaction_was_retry = is_retry_turn;
+        if !is_retry_turn {
             let mut lanes = self.scheduler.next_order().into_iter();
             if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
                 self.draft_lane(lane, now, draft);
@@ -174,8 +176,8 @@ impl Mirror {
             .len(lane)
             .saturating_mul(self.group.followers.len());
         // Split the transaction between the newest and oldest neighbours, so that a new binding is
-        // not stuck behind an entire flood.
-        if lane == Lane::Urgent && queued_rows >= FLOOD_THRESHOLD {
+        // not stuck behind the entire backlog.
+        if lane == Lane::Urgent && queued_rows >= LONG_BACKLOG_ROWS {
             while draft.has_room(max_rows / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
@@ -195,8 +197,8 @@ impl Mirror {
         let Some(entry) = self.queue.get(ip) else {
             return;
         };
-        let mut from = entry.from;
-        match self.view(ip, now) {
+        let mut from = entry.first_follower;
+        match self.neighbour_view(ip, now) {
             Ok(view) => {
                 while let Some(slot) = self.next_router(ip, from) {
                     if !draft.has_room(max_rows) {
@@ -206,7 +208,7 @@ impl Mirror {
                     let key = Key { ip, slot };
                     draft.evaluated_rows += 1;
                     if self.writable_router(key).is_some()
-                        && let Some(need) = self.due_write_or_defer(key, &view)
+                        && let Some(need) = self.select_write_or_defer(key, &view)
                     {
                         if self.writer.refused.has(&key) {
                             // Retry it separately, so that it cannot fail this transaction too.
@@ -252,8 +254,8 @@ impl Mirror {
     /// writing.
     fn retry_row(&mut self, key: Key, cause: Cause, now: Now, draft: &mut Draft) {
         draft.evaluated_rows += 1;
-        if let Ok(view) = self.view(key.ip, now)
-            && let Some(need) = self.due_write_or_defer(key, &view)
+        if let Ok(view) = self.neighbour_view(key.ip, now)
+            && let Some(need) = self.select_write_or_defer(key, &view)
         {
             self.draft_row(key, cause, need, &view, draft);
         } else {
@@ -280,7 +282,7 @@ impl Mirror {
         };
         let reason = self.write_reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
-        self.repair_holds.record_write(key, reason, view.now.at);
+        self.repair_delays.record_write(key, reason, view.now.at);
         self.writer.mark_busy(key);
         if cause.is_urgent() {
             draft.urgency = Urgency::Urgent;

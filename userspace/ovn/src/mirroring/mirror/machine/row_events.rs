@@ -1,7 +1,11 @@
 //! Updates the mirror when rows change, group members change, or the southbound connection is lost
 //! or restored.
 //!
-//! A *hold* (see `RepairHolds`) delays rewriting a row that someone else has deleted or changed.
+//! `RepairDelays` postpones rewriting a row that someone else has deleted or changed.
+//! A neighbour is *admitted* if it fits within the limit on mirrored neighbours.
+//!
+//! A *slot* is a router port's numeric ID. A neighbour is queued for the followers from a given
+//! slot onwards, so `Slot::FIRST` queues it for all of them.
 
 use std::net::IpAddr;
 
@@ -29,7 +33,8 @@ impl Mirror {
     /// Replaces the group's members. All of their rows must already be loaded, or the mirror will
     /// insert duplicates.
     pub fn set_group(&mut self, mut members: GroupMembers, now: Now) {
-        // With a mode set, the mirror chooses the recipients itself, so keep its current choice.
+        // The caller chooses which followers get rows, unless the mirror was given a `Mode` that
+        // decides this.
         if self.mode.is_some() {
             members.recipients = self.group.members.recipients;
         }
@@ -38,15 +43,16 @@ impl Mirror {
         };
 
         for slot in &change.removed {
-            self.repair_holds.forget(*slot);
+            self.repair_delays.forget(*slot);
             self.writer.refused.forget(|key| key.slot == *slot);
             self.requests.forget(*slot);
         }
         if change.affects_all_rows {
             self.source_refreshes.clear();
         }
-        let source = self.group.members.source.as_ref();
-        self.table.source = self.group.source.zip(source.map(|source| source.datapath));
+        let source_router = self.group.members.source.as_ref();
+        let source_datapath = source_router.map(|router| router.datapath);
+        self.table.source = self.group.source.zip(source_datapath);
         self.table
             .remove_unused_ports(|slot| self.group.contains(slot));
         self.choose_recipients();
@@ -65,9 +71,9 @@ impl Mirror {
             self.queue_all_neighbours(Cause::Recheck, *first_slot);
         }
         for ip in change.changed_node_ips {
-            // Existing holds are obsolete now that the address has been added to or removed from
+            // Repair delays are obsolete now that the address has been added to or removed from
             // the node addresses.
-            self.repair_holds.release(ip);
+            self.repair_delays.clear_for(ip);
             if let Some(source_binding) = self.table.source_binding(ip) {
                 self.admit(ip, source_binding.mac, now);
             }
@@ -88,14 +94,14 @@ impl Mirror {
         let mut ips: Vec<IpAddr> = self
             .admission
             .ips()
-            .filter(|ip| self.concerns_followers(*ip))
+            .filter(|ip| self.followers_have_or_need_rows(*ip))
             .collect();
         ips.sort_by_key(|ip| !self.group.members.on_link.is_next_hop(*ip));
         ips
     }
 
     /// Returns whether `ip` is copied to all followers, or a router besides the source has a row.
-    fn concerns_followers(&self, ip: IpAddr) -> bool {
+    fn followers_have_or_need_rows(&self, ip: IpAddr) -> bool {
         self.is_copied_to_all(ip) || self.table.has_non_source_rows(ip)
     }
 
@@ -104,8 +110,8 @@ impl Mirror {
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let slot = self.table.intern_port(&row.port);
         let is_source = self.group.source == Some(slot);
-        let before = self.effective_binding(row.ip);
-        let old_row = self.table.source_binding(row.ip);
+        let previous_binding = self.effective_binding(row.ip);
+        let old_source_row = self.table.source_binding(row.ip);
         self.table.put(slot, row);
         let key = Key { ip: row.ip, slot };
         // Find out whether this update echoes one of our own writes.
@@ -119,10 +125,10 @@ impl Mirror {
             }
 
             if self.synced && origin == writer::Origin::OtherClient {
-                self.measure_clock_skew(row, old_row.as_ref(), now);
+                self.measure_clock_skew(row, old_source_row.as_ref(), now);
             }
 
-            let has_new_mac = old_row.map(|old_row| old_row.mac) != row.mac;
+            let has_new_mac = old_source_row.map(|old_row| old_row.mac) != row.mac;
             if has_new_mac && origin != writer::Origin::OurWrite {
                 self.record_source_row_event(row.ip, MacEvent::SourceRow(row.mac), now);
             }
@@ -131,12 +137,12 @@ impl Mirror {
             if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
                 self.queue.push(row.ip, Cause::MacChange, Slot::FIRST);
             }
-            self.on_source_change(row.ip, before, now);
+            self.on_source_change(row.ip, previous_binding, now);
             return;
         }
 
         // This is another router's row. Now that it exists, end any backoff or request for it.
-        self.repair_holds.record_present(key);
+        self.repair_delays.record_present(key);
         self.writer.refused.release(&key);
         if let Some(wait_ms) = self.requests.record_row_created(key, now.at) {
             self.counters.answer.record(wait_ms);
@@ -148,7 +154,7 @@ impl Mirror {
 
         if self.ever_synced
             && self.group.followers.contains_key(&slot)
-            && let Ok(view) = self.view(row.ip, now)
+            && let Ok(view) = self.neighbour_view(row.ip, now)
         {
             if self.synced && origin == writer::Origin::OtherClient {
                 self.schedule_source_refresh(row, &view);
@@ -167,6 +173,7 @@ impl Mirror {
 
     /// Passes a change in the source's row to the neighbour's MAC state machine.
     fn record_source_row_event(&mut self, ip: IpAddr, event: MacEvent, now: Now) {
+        // Without `row_mac`, the event is ignored if the followers simply use the source's row.
         let row_mac = None;
         self.macs.apply(ip, event, row_mac, now.at);
     }
@@ -177,12 +184,12 @@ impl Mirror {
         let Some((slot, ip)) = self.table.find(uuid) else {
             return;
         };
-        let before = self.effective_binding(ip);
+        let previous_binding = self.effective_binding(ip);
         self.table.remove(uuid);
         if self.group.source == Some(slot) {
             self.record_source_row_event(ip, MacEvent::SourceRowDeleted, now);
             // Follower rows are kept, since they have their own traffic and timestamps.
-            self.on_source_change(ip, before, now);
+            self.on_source_change(ip, previous_binding, now);
         } else {
             self.on_follower_row_gone(Key { ip, slot }, now);
         }
@@ -234,8 +241,8 @@ impl Mirror {
                 self.recheck_timers.cancel(ip);
                 self.pending_copies.remove(&ip);
             }
-            // Nothing is reinserted without a source row, so the holds are no longer needed.
-            self.repair_holds.release(ip);
+            // Nothing is reinserted without a source row, so the delays are no longer needed.
+            self.repair_delays.clear_for(ip);
             self.schedule_admission_expiry(ip, now);
             return;
         };
@@ -259,7 +266,7 @@ impl Mirror {
             Some(before) if before == source_binding => return,
             // The row was only refreshed.
             Some(before) if before.mac == source_binding.mac => {
-                self.repair_holds.release(ip);
+                self.repair_delays.clear_for(ip);
                 self.recheck_timers
                     .schedule(ip, now.at.after(self.settings.coalesce_ms));
                 return;
@@ -268,7 +275,7 @@ impl Mirror {
             Some(before) => {
                 self.record_move(ip, before.mac, source_binding.mac, now);
                 if let Some(until) = self.macs.delayed_until(ip, source_binding.mac, now.at) {
-                    self.repair_holds.release(ip);
+                    self.repair_delays.clear_for(ip);
                     self.recheck_timers.schedule(ip, until);
                     return;
                 }
@@ -283,8 +290,8 @@ impl Mirror {
             }
             None => Cause::NewBinding,
         };
-        self.repair_holds.release(ip);
-        if !self.concerns_followers(ip) {
+        self.repair_delays.clear_for(ip);
+        if !self.followers_have_or_need_rows(ip) {
             return;
         }
         self.pending_copies.entry(ip).or_insert(PendingCopies {
@@ -306,7 +313,7 @@ impl Mirror {
         }
         let threshold = follower.age_threshold_ms(key.ip);
         let cooldown = self.settings.cooldown(threshold);
-        let until = self.repair_holds.record_deletion(key, cooldown, now.at);
+        let until = self.repair_delays.record_deletion(key, cooldown, now.at);
         self.recheck_timers.schedule(key.ip, until);
     }
 }

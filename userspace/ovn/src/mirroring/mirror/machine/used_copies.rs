@@ -25,27 +25,33 @@ impl Mirror {
     /// Sets the `(external port, neighbour)` pairs that need a row. Pass `None` if the lookup is
     /// not in use. Followers at their row limit are skipped and continue to use the lookup.
     #[doc(hidden)]
-    pub fn set_shared_lookup(&mut self, used: Option<&[(Arc<str>, IpAddr)]>, now: Now) {
-        self.used_pairs = used.map(|used| self.admit_pairs(used, now));
+    pub fn set_shared_lookup(&mut self, pairs_in_use: Option<&[(Arc<str>, IpAddr)]>, now: Now) {
+        self.rows_needed_by_lookup =
+            pairs_in_use.map(|pairs_in_use| self.queue_missing_copies(pairs_in_use, now));
     }
 
     /// Queues a copy for each pair that lacks one and fits within its follower's row limit.
-    fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)], now: Now) -> BTreeSet<Key> {
+    fn queue_missing_copies(
+        &mut self,
+        pairs_in_use: &[(Arc<str>, IpAddr)],
+        now: Now,
+    ) -> BTreeSet<Key> {
+        // A follower has one row per neighbour, so the neighbour limit is also its row limit.
         let row_limit = self.admission.max;
         let mut admitted = BTreeSet::new();
         // Counting scans the whole table, so only do it when needed.
         let mut row_counts = None;
 
         // Followers that have dropped below the limit are no longer full.
-        if !self.full_followers.is_empty() {
+        if !self.followers_at_row_limit.is_empty() {
             let counts = row_counts.insert(self.row_counts_excluding_next_hops());
-            self.full_followers.retain(|port| {
+            self.followers_at_row_limit.retain(|port| {
                 let row_count = self.table.slot_of(port).and_then(|slot| counts.get(&slot));
                 row_count.is_some_and(|count| *count >= row_limit)
             });
         }
 
-        for (port, ip) in used {
+        for (port, ip) in pairs_in_use {
             let key = self.table.slot_of(port).map(|slot| Key { ip: *ip, slot });
             let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
                 continue;
@@ -61,7 +67,7 @@ impl Mirror {
             } else {
                 let limit_reached = Skip::NoPlace;
                 self.counters.skips.add(limit_reached, 1);
-                self.full_followers.insert(Arc::clone(port));
+                self.followers_at_row_limit.insert(Arc::clone(port));
             }
         }
         admitted
@@ -71,8 +77,8 @@ impl Mirror {
     /// last [`set_shared_lookup`](Self::set_shared_lookup) call.
     #[doc(hidden)]
     #[must_use]
-    pub const fn full_followers(&self) -> &BTreeSet<Arc<str>> {
-        &self.full_followers
+    pub const fn followers_at_row_limit(&self) -> &BTreeSet<Arc<str>> {
+        &self.followers_at_row_limit
     }
 
     /// Returns whether the row is missing, can be copied from the source, and is not already
@@ -83,7 +89,9 @@ impl Mirror {
         };
         !self.table.contains(key)
             && !self.is_copied_to_all(key.ip)
-            && self.view(key.ip, now).is_ok_and(has_live_source_row)
+            && self
+                .neighbour_view(key.ip, now)
+                .is_ok_and(has_live_source_row)
     }
 
     fn row_counts_excluding_next_hops(&self) -> HashMap<Slot, usize> {
@@ -98,7 +106,7 @@ impl Mirror {
 
     /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
     pub(super) fn next_follower_needing_copy(&self, from: Key) -> Option<Slot> {
-        let next = self.used_pairs.as_ref()?.range(from..).next()?;
+        let next = self.rows_needed_by_lookup.as_ref()?.range(from..).next()?;
         if next.ip == from.ip {
             Some(next.slot)
         } else {
@@ -110,7 +118,7 @@ impl Mirror {
     #[doc(hidden)]
     #[must_use]
     pub const fn has_shared_lookup(&self) -> bool {
-        self.used_pairs.is_some()
+        self.rows_needed_by_lookup.is_some()
     }
 
     /// The MAC that a follower without a row sends to.
@@ -124,8 +132,8 @@ impl Mirror {
         if is_shared { Some(mac) } else { None }
     }
 
-    /// Returns the MACs that the lookup must use as overrides, because the source's row may hold a
-    /// MAC that the mirror has not accepted for the followers. See `neighbour_macs`.
+    /// Returns the MACs that the followers must keep using, whatever the source's row says. The
+    /// mirror pins them because that row may hold a MAC that it has not accepted.
     #[doc(hidden)]
     pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let source_has_row = |ip| {

@@ -12,12 +12,11 @@ const STEADY_MS: u64 = 60_000;
 /// MAC changes allowed per minute before a neighbour is listed as flapping. This leaves room for a
 /// failover and a failback.
 const TOLERATED_MOVES: u32 = 3;
-/// Number of rapid MAC changes that are mirrored immediately. After that, during a backoff, any MAC
-/// except `MoveHistory::preferred_mac` must first be stable for [`SETTLED_MS`].
-const BURST: u64 = 10;
-/// Flapping is considered over once the MAC has been stable for this long. Followers then receive
-/// the latest MAC.
-const SETTLED_MS: u64 = 500;
+/// Number of rapid MAC changes that are mirrored immediately. Further changes during a backoff are
+/// debounced, unless the new MAC is `MoveHistory::preferred_mac`.
+const MAX_RAPID_MOVES: u64 = 10;
+/// How long a rapidly changing MAC must stay the same before followers receive it.
+const DEBOUNCE_MS: u64 = 500;
 /// Maximum number of entries in `MoveHistory::time_by_mac`. An attacker could use any number of
 /// MACs.
 const MAX_MACS: usize = 4;
@@ -34,7 +33,7 @@ struct MoveHistory {
     moves_this_minute: u32,
     last_move_at: Millis,
     /// When the leaky bucket that measures the rate of MAC changes will be empty. Each change takes
-    /// [`SETTLED_MS`] to drain. Writes are only delayed if it holds more than `BURST` changes.
+    /// [`DEBOUNCE_MS`] to drain. Writes are only delayed if it holds more than `MAX_RAPID_MOVES` changes.
     bucket_empty_at: Millis,
     /// The number of backoffs since the neighbour was last steady. During one, rapid MAC changes
     /// are mirrored late.
@@ -70,7 +69,7 @@ pub(in crate::mirroring::mirror) struct FlapTracker {
 
 impl FlapTracker {
     /// Records a MAC change, given as `[old, new]`. Returns `true` if this starts a new backoff,
-    /// with a duration taken from `backoff`. A backoff only delays changes in excess of `BURST`.
+    /// with a duration taken from `backoff`. A backoff only delays changes in excess of `MAX_RAPID_MOVES`.
     pub(in crate::mirroring::mirror) fn record_move(
         &mut self,
         ip: IpAddr,
@@ -107,7 +106,7 @@ impl FlapTracker {
 
         history.backoffs = history.backoffs.saturating_add(1);
         let no_jitter = 0;
-        history.backoff_until = now.after(backoff.pause(history.backoffs, no_jitter));
+        history.backoff_until = now.after(backoff.delay_ms(history.backoffs, no_jitter));
         history.preferred_mac = history.longest_held_mac().unwrap_or(new_mac);
         true
     }
@@ -132,8 +131,9 @@ impl FlapTracker {
         let history = self.histories.get(&ip)?;
         let until = history
             .backoff_until
-            .min(history.last_move_at.after(SETTLED_MS));
-        let is_too_fast = history.bucket_empty_at.since(history.last_move_at) > BURST * SETTLED_MS;
+            .min(history.last_move_at.after(DEBOUNCE_MS));
+        let is_too_fast =
+            history.bucket_empty_at.since(history.last_move_at) > MAX_RAPID_MOVES * DEBOUNCE_MS;
         if is_too_fast && now < until && mac != history.preferred_mac {
             Some(until)
         } else {
@@ -180,8 +180,11 @@ impl MoveHistory {
         self.add_time(old_mac, now.since(self.last_move_at));
         self.macs = macs;
         self.last_move_at = now;
-        let bucket_level_ms = self.bucket_empty_at.since(now).min(BURST * SETTLED_MS);
-        self.bucket_empty_at = now.after(bucket_level_ms + SETTLED_MS);
+        let bucket_level_ms = self
+            .bucket_empty_at
+            .since(now)
+            .min(MAX_RAPID_MOVES * DEBOUNCE_MS);
+        self.bucket_empty_at = now.after(bucket_level_ms + DEBOUNCE_MS);
         self.moves = self.moves.saturating_add(1);
         self.moves_this_minute = self.moves_this_minute.saturating_add(1);
     }
@@ -234,7 +237,7 @@ mod tests {
     /// seconds.
     fn backoff_starts(every_ms: u64) -> Vec<u64> {
         let mut tracker = FlapTracker::default();
-        let backoff = Settings::default().moving;
+        let backoff = Settings::default().flap_backoff();
         let mut now = Millis(0);
         let mut starts = Vec::new();
         while now.0 < 600_000 {
@@ -262,7 +265,7 @@ mod tests {
     #[test]
     fn state_resets_after_one_steady_minute() {
         let mut tracker = FlapTracker::default();
-        let backoff = Settings::default().moving;
+        let backoff = Settings::default().flap_backoff();
         for at in 0..10 {
             tracker.record_move(IP, MACS, backoff, Millis(at));
         }

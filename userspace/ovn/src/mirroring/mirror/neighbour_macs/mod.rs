@@ -5,7 +5,13 @@
 //! followers would never see without steering.
 //!
 //! Such frames are called *stray*, and only take effect if the old MAC no longer answers a probe.
-//! The `states` module describes the state machine.
+//! Until then the followers are *pinned* to the old MAC. If it does answer, the new MAC is
+//! *rejected*.
+//!
+//! Normally, the followers use the MAC in the source's row (`Following`). An announcement or a
+//! reply sets a new MAC at once (`Claimed`), whereas a stray frame starts a probe (`Probing`).
+//! After the probe, all routers use the new MAC (`Moved`), all keep the old one (`Kept`), or only
+//! the source uses the new one (`Split`). The `states` module lists the transitions.
 
 mod flaps;
 mod states;
@@ -22,7 +28,7 @@ use self::{
 use crate::{base::time::Millis, ids::Mac, mirroring::writer::TimerQueue};
 
 /// How long a busy ovn-controller may take to write a rejected MAC to the source's row.
-const KEPT_LIFETIME_MS: u64 = 30_000;
+const REJECTED_MAC_WRITE_MS: u64 = 30_000;
 /// Probe interval while the followers and the source use different MACs.
 const SPLIT_PROBE_INTERVAL_MS: u64 = 150_000;
 /// How often a probe is requested again while its result is outstanding.
@@ -78,8 +84,10 @@ impl NeighbourMacs {
         true
     }
 
-    /// Treats a reply as stray if it answers a request that was only sent because of steering. If
-    /// no more MACs can be pinned, treats a stray frame as a claim, which needs no probe.
+    /// Treats a reply as stray if the node would not have sent the request without the agent, for
+    /// example because the follower would already have had a row.
+    ///
+    /// If no more MACs can be pinned, treats a stray frame as a claim, which needs no probe.
     fn reclassify(&self, ip: IpAddr, event: MacEvent, now: Millis) -> MacEvent {
         let is_requested = self
             .requested_at
@@ -105,9 +113,9 @@ impl NeighbourMacs {
             _ => self.timers.cancel(ip),
         }
         match next {
-            State::Probing { old, .. } | State::Kept { old, .. } | State::Split { old, .. } => {
-                self.pinned_macs.insert(ip, old)
-            }
+            State::Probing { old, .. }
+            | State::Kept { kept: old, .. }
+            | State::Split { old, .. } => self.pinned_macs.insert(ip, old),
             State::Following | State::Claimed { .. } | State::Moved { .. } => {
                 self.pinned_macs.remove(&ip)
             }
@@ -146,8 +154,8 @@ impl NeighbourMacs {
         self.state(ip).source_mac()
     }
 
-    /// Returns when the followers' MAC was set by a frame.
-    pub(super) fn decided_at(&self, ip: IpAddr) -> Option<Millis> {
+    /// Returns the time at which the neighbour's MAC was decided.
+    pub(super) fn mac_chosen_at(&self, ip: IpAddr) -> Option<Millis> {
         let (state, entered_at) = self.states.get(&ip)?;
         // `source_mac` is `None` while a probe is pending, in which case nothing is decided yet.
         let is_decided = state.source_mac().is_some();
@@ -169,7 +177,8 @@ impl NeighbourMacs {
 
     /// Returns whether `mac` is being withheld from any router.
     pub(super) fn rejects(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.is_disputed(ip) || matches!(self.state(ip), State::Kept { new, .. } if new == mac)
+        self.is_disputed(ip)
+            || matches!(self.state(ip), State::Kept { rejected, .. } if rejected == mac)
     }
 
     /// Returns when rows may change to `mac`, if a probe or flapping is delaying that.
@@ -181,21 +190,23 @@ impl NeighbourMacs {
     }
 
     /// Returns the neighbours in any state other than `Following`, and when they entered it.
-    pub(super) fn claimed(&self) -> impl Iterator<Item = (IpAddr, Millis)> {
+    pub(super) fn tracked_neighbours(&self) -> impl Iterator<Item = (IpAddr, Millis)> {
         self.states
             .iter()
             .map(|(ip, (_, entered_at))| (*ip, *entered_at))
     }
 
-    /// Resets neighbours to `Following` once all their rows are up to date and no late write is
-    /// expected.
+    /// Resets neighbours to `Following` once all their rows are up to date and ovn-controller has
+    /// had time to finish any delayed writes.
     pub(super) fn purge(&mut self, all_rows_have: impl Fn(IpAddr, Mac) -> bool, now: Millis) {
         self.states.retain(|ip, (state, entered_at)| {
             let (mac, lifetime_ms) = match *state {
                 State::Following | State::Probing { .. } => return true,
                 State::Claimed { mac, .. } => (mac, LATE_WRITE_MS),
                 State::Moved { new, .. } => (new, REPLY_WINDOW_MS),
-                State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_LIFETIME_MS),
+                State::Kept { kept: old, .. } | State::Split { old, .. } => {
+                    (old, REJECTED_MAC_WRITE_MS)
+                }
             };
             now.since(*entered_at) < lifetime_ms || !all_rows_have(*ip, mac)
         });

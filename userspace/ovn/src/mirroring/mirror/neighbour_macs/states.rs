@@ -18,7 +18,7 @@
 //! | any | an announcement or a reply carries another MAC | claimed |
 //! | any | a stray frame carries another MAC | probing |
 //! | any except probing | OVN writes another MAC into the source's row, a second or more later | following |
-//! | probing | the old MAC answers | kept; split if the source learns the frame without steering |
+//! | probing | the old MAC answers | kept; split if the source would learn from the frame without steering |
 //! | probing | an announcement carries another MAC | kept, with that MAC |
 //! | probing | the old MAC is unreachable | moved |
 //! | moved | the old MAC answers late | kept |
@@ -46,8 +46,8 @@ const DUPLICATE_MS: u64 = 500;
 pub(crate) enum Stray {
     /// A reply to a request that a follower sends only because of steering.
     Reply,
-    /// Like `Reply`, but the old MAC has since been probed again. The original request has expired,
-    /// so the next reply takes effect.
+    /// A `Reply` whose MAC OVN wrote so late that the old MAC had to be probed again. Its request
+    /// has expired, so a further reply is not ignored as a duplicate.
     EarlierReply,
     /// A unicast NS, which would only reach the host.
     UnicastNs,
@@ -55,7 +55,7 @@ pub(crate) enum Stray {
     NsForOtherHost,
     /// A frame that the source would learn from even without steering, such as a request for the
     /// node's address.
-    ForSource,
+    LearntBySource,
 }
 
 /// Evidence of a neighbour's MAC.
@@ -97,15 +97,19 @@ pub(super) enum State {
     Following,
     /// A frame has set `mac` for all routers.
     ///
-    /// `solicitor` is the sender of a later multicast NS, whose MAC OVN may immediately write to
+    /// `ns_sender` is the sender of a later multicast NS, whose MAC OVN may immediately write to
     /// the source's row.
-    Claimed { mac: Mac, solicitor: Option<Mac> },
+    Claimed { mac: Mac, ns_sender: Option<Mac> },
     /// A stray `frame` advertised `new`, and `old` is being probed.
     Probing { old: Mac, new: Mac, frame: Stray },
     /// `old` did not answer the probe, so all routers use `new`.
     Moved { old: Mac, new: Mac },
-    /// All routers keep `old`, and `new` is rejected.
-    Kept { old: Mac, new: Mac, frame: Stray },
+    /// All routers keep using `kept` instead of `rejected`.
+    Kept {
+        kept: Mac,
+        rejected: Mac,
+        frame: Stray,
+    },
     /// The followers keep `old` while the source uses `new`, as they would without steering.
     Split { old: Mac, new: Mac },
 }
@@ -115,10 +119,9 @@ impl State {
     pub(super) const fn follower_mac(self) -> Option<Mac> {
         match self {
             Self::Following => None,
+            Self::Kept { kept, .. } => Some(kept),
             Self::Claimed { mac, .. } | Self::Moved { new: mac, .. } => Some(mac),
-            Self::Probing { old, .. } | Self::Kept { old, .. } | Self::Split { old, .. } => {
-                Some(old)
-            }
+            Self::Probing { old, .. } | Self::Split { old, .. } => Some(old),
         }
     }
 
@@ -126,7 +129,7 @@ impl State {
     pub(super) const fn source_mac(self) -> Option<Mac> {
         match self {
             Self::Probing { .. } => None,
-            // The reply to our probe reaches the source, and OVN writes the old MAC back.
+            // Restore the new MAC, because the reply to our probe makes OVN write the old one back.
             Self::Split { new, .. } => Some(new),
             Self::Following | Self::Claimed { .. } | Self::Moved { .. } | Self::Kept { .. } => {
                 self.follower_mac()
@@ -134,64 +137,67 @@ impl State {
         }
     }
 
-    /// Returns the next state, or `None` if the event is ignored. `current` is the followers' MAC,
-    /// and `elapsed` is the time spent in this state, in ms.
+    /// Returns the next state, or `None` if the event is ignored. `elapsed` is the time spent in
+    /// this state, in ms.
     #[rustfmt::skip]
-    pub(super) fn next(self, event: MacEvent, current: Mac, elapsed: u64) -> Option<Self> {
+    pub(super) fn next(self, event: MacEvent, follower_mac: Mac, elapsed: u64) -> Option<Self> {
         use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
         use MacEvent::Stray as StrayFrame;
         use State::{Claimed, Following, Kept, Moved, Probing, Split};
-        use Stray::{ForSource, NsForOtherHost};
+        use Stray::{LearntBySource, NsForOtherHost};
 
-        let claimed = |mac| Claimed { mac, solicitor: None };
-        let probing = |new, frame| Probing { old: current, new, frame };
+        let claimed = |mac| Claimed { mac, ns_sender: None };
+        let probing = |new, frame| Probing { old: follower_mac, new, frame };
         Some(match (self, event) {
             (Probing { old, new, frame }, _) => {
-                Self::next_while_probing(old, new, frame, event, current)?
+                Self::next_while_probing(old, new, frame, event, follower_mac)?
             }
 
             // The old MAC answers after its probe has failed.
             (Moved { old, new }, StrayFrame(mac, Stray::Reply))
                 if mac == old && elapsed < REPLY_WINDOW_MS => {
-                Kept { old, new, frame: Stray::Reply }
+                Kept { kept: old, rejected: new, frame: Stray::Reply }
             }
 
             // One request may get several replies, and eBPF and a packet-in report the same frame.
-            (Kept { new, frame: Stray::Reply, .. }, Reply(mac))
-            | (Kept { new, .. }, StrayFrame(mac, Stray::Reply))
-                if mac == new && elapsed < REPLY_WINDOW_MS => return None,
-            (Kept { new, frame, .. }, StrayFrame(mac, next_frame))
-                if mac == new && next_frame <= frame && elapsed < SAME_FRAME_MS => return None,
+            (Kept { rejected, frame: Stray::Reply, .. }, Reply(mac))
+            | (Kept { rejected, .. }, StrayFrame(mac, Stray::Reply))
+                if mac == rejected && elapsed < REPLY_WINDOW_MS => return None,
+            (Kept { rejected, frame, .. }, StrayFrame(mac, next_frame))
+                if mac == rejected && next_frame <= frame && elapsed < SAME_FRAME_MS => return None,
 
             // OVN has written the rejected MAC to the source's row.
-            (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
-                NsForOtherHost => Split { old, new },
+            (Kept { kept, rejected, frame }, SourceRow(Some(mac)))
+                if mac == rejected => match frame {
+                NsForOtherHost => Split { old: kept, new: rejected },
                 _ if elapsed < LATE_WRITE_MS => return None,
-                // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by
+                // ovn-controller was busy, or the frame was repeated. The kept MAC may be dead by
                 // now.
-                Stray::Reply => probing(new, Stray::EarlierReply),
-                _ => probing(new, frame),
+                Stray::Reply => probing(rejected, Stray::EarlierReply),
+                _ => probing(rejected, frame),
             },
 
             // A split ends when a frame would give all routers the same MAC again.
             (Split { old, .. }, Reply(mac)) if mac == old && elapsed < DUPLICATE_MS => return None,
             (Split { .. }, Claim(mac) | Reply(mac)) => claimed(mac),
-            (Split { old, .. }, StrayFrame(mac, ForSource)) if mac == old => claimed(old),
+            (Split { old, .. }, StrayFrame(mac, LearntBySource)) if mac == old => claimed(old),
+            // The old MAC is still alive, so enter the state again to restart its timer.
             (Split { old, .. }, StrayFrame(mac, Stray::Reply | Stray::UnicastNs))
                 if mac == old => self,
             (Split { new, .. }, StrayFrame(mac, _)) if mac == new => return None,
-            (Split { new, .. }, Timeout) => probing(new, ForSource),
+            (Split { new, .. }, Timeout) => probing(new, LearntBySource),
             (Split { .. }, SourceRowDeleted) => Following,
 
             // The general rules, for events that no state-specific rule above has matched.
-            (_, Claim(mac) | Reply(mac)) if mac != current => claimed(mac),
-            (_, StrayFrame(mac, frame)) if mac != current => probing(mac, frame),
+            (_, Claim(mac) | Reply(mac)) if mac != follower_mac => claimed(mac),
+            (_, StrayFrame(mac, frame)) if mac != follower_mac => probing(mac, frame),
             (Following, _) => return None,
             // Remember who sent a multicast NS. If OVN learns that MAC, accept it immediately.
-            (_, Solicitation(mac)) if mac != current => {
-                Claimed { mac: current, solicitor: Some(mac) }
+            (_, Solicitation(mac)) if mac != follower_mac => {
+                Claimed { mac: follower_mac, ns_sender: Some(mac) }
             }
-            (Claimed { solicitor, .. }, SourceRow(mac @ Some(_))) if mac == solicitor => Following,
+            (Claimed { ns_sender: Some(ns_sender), .. }, SourceRow(Some(mac)))
+                if mac == ns_sender => Following,
             // Accept any other MAC from OVN once it cannot be a late write for an earlier frame.
             (_, SourceRow(mac))
                 if mac != self.source_mac() && elapsed >= LATE_WRITE_MS => Following,
@@ -207,32 +213,32 @@ impl State {
         new: Mac,
         frame: Stray,
         event: MacEvent,
-        current: Mac,
+        follower_mac: Mac,
     ) -> Option<Self> {
         use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
         use MacEvent::{Stray as StrayFrame, Unreachable};
         use State::{Claimed, Kept, Moved, Probing, Split};
-        use Stray::{ForSource, NsForOtherHost};
+        use Stray::{LearntBySource, NsForOtherHost};
 
         Some(match event {
             // The old MAC has reclaimed the address, so the source returns to it too.
-            Claim(mac) | StrayFrame(mac, ForSource) if mac == old => {
-                Claimed { mac: old, solicitor: None }
+            Claim(mac) | StrayFrame(mac, LearntBySource) if mac == old => {
+                Claimed { mac: old, ns_sender: None }
             }
             // The old MAC is still reachable, so the followers keep it.
             Reply(mac) | StrayFrame(mac, _) if mac == old => match frame {
-                ForSource => Split { old: current, new },
-                _ => Kept { old: current, new, frame },
+                LearntBySource => Split { old: follower_mac, new },
+                _ => Kept { kept: follower_mac, rejected: new, frame },
             },
             // Another MAC has taken over. Keep that one and reject the former owner, which still
             // answers our probe during a graceful handover.
-            Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
+            Claim(mac) | Reply(mac) => Kept { kept: mac, rejected: old, frame: Stray::Reply },
             // Ignore a repeat unless it is stronger evidence than the first frame.
             StrayFrame(mac, next_frame) if mac == new && next_frame <= frame => return None,
-            StrayFrame(new, frame) => Probing { old, new, frame },
+            StrayFrame(mac, next_frame) => Probing { old, new: mac, frame: next_frame },
             // The source learnt from the NS, so it would also do so without steering.
             SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
-                Probing { old, new, frame: ForSource }
+                Probing { old, new, frame: LearntBySource }
             }
             Unreachable => Moved { old, new },
             Solicitation(_) | SourceRow(_) | SourceRowDeleted | Timeout => return None,

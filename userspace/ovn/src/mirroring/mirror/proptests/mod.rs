@@ -33,7 +33,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (prop_oneof![Just(MirrorTo::Auto), Just(MirrorTo::All), Just(MirrorTo::Asked)], any::<bool>())
             .prop_map(|(setting, has_packet_ins)| Step::SetMode { setting, has_packet_ins }),
         4 => (0..ROUTER_COUNT, 0..ADDRESS_COUNT)
-            .prop_map(|(router, address)| Step::ToggleUse { router, address }),
+            .prop_map(|(router, address)| Step::ToggleNeighbourUse { router, address }),
         4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::DeliverOutcomeEarly),
@@ -52,8 +52,8 @@ fn step_or_request() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn run(steps: &[Step], reports_faulty_rows: bool) -> World {
-    run_in(World::new(reports_faulty_rows), steps)
+fn run(steps: &[Step], errors_identify_rows: bool) -> World {
+    run_in(World::new(errors_identify_rows), steps)
 }
 
 fn run_in(mut world: World, steps: &[Step]) -> World {
@@ -84,9 +84,9 @@ proptest! {
     #[test]
     fn any_history_converges_to_recomputed_state(
         steps in prop::collection::vec(step_or_request(), 1..80),
-        reports_faulty_rows: bool,
+        errors_identify_rows: bool,
     ) {
-        let mut world = run(&steps, reports_faulty_rows);
+        let mut world = run(&steps, errors_identify_rows);
         for _ in 0..MAX_SETTLE_ROUNDS {
             world.run_until_quiet();
             if world.recomputed_writes().is_empty() && world.mirror.is_idle() {
@@ -115,12 +115,12 @@ proptest! {
         steps in prop::collection::vec(step(), 1..80),
         limit in 1..3_usize,
     ) {
-        let reports_faulty_rows = true;
-        let world = World::with_max_neighbours(Some(limit), reports_faulty_rows);
+        let errors_identify_rows = true;
+        let world = World::with_max_neighbours(Some(limit), errors_identify_rows);
         let mut world = run_in(world, &steps);
         for _ in 0..MAX_SETTLE_ROUNDS {
             world.run_until_quiet();
-            if world.admitted_writes().is_empty() && world.mirror.is_idle() {
+            if world.writes_for_mirrored_neighbours().is_empty() && world.mirror.is_idle() {
                 break;
             }
             let deadline = world.mirror.next_deadline();
@@ -128,7 +128,7 @@ proptest! {
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
             world.advance(wait);
         }
-        prop_assert_eq!(sorted_writes(world.admitted_writes()), Vec::<String>::new());
+        prop_assert_eq!(sorted_writes(world.writes_for_mirrored_neighbours()), Vec::<String>::new());
         prop_assert!(world.mirror.is_idle());
     }
 
@@ -137,13 +137,13 @@ proptest! {
     #[test]
     fn incremental_plan_matches_recomputation(
         steps in prop::collection::vec(step(), 1..60),
-        reports_faulty_rows: bool,
+        errors_identify_rows: bool,
     ) {
-        let mut world = run(&steps, reports_faulty_rows);
+        let mut world = run(&steps, errors_identify_rows);
         while world.deliver_message() {}
         // Outlast the short delays, such as the 5 s between corrections.
         world.advance(6_000);
-        world.report_uses();
+        world.report_neighbours_in_use();
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
         world.mirror.limit_in_flight(usize::MAX);
@@ -166,8 +166,8 @@ proptest! {
     fn follower_rows_never_expire_before_source(
         refresh_intervals in prop::collection::vec(1..290_000_u64, 1..30),
     ) {
-        let reports_faulty_rows = true;
-        let mut world = World::new(reports_faulty_rows);
+        let errors_identify_rows = true;
+        let mut world = World::new(errors_identify_rows);
         world.step(Step::Learn { address: 0, mac: 1 });
         world.run_until_quiet();
         for interval_ms in refresh_intervals {

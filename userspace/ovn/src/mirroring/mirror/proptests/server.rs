@@ -33,7 +33,7 @@ pub(super) struct Server {
     /// If set, the next transaction fails with this error regardless of its contents.
     pub(super) next_failure: Option<FailureKind>,
     /// Whether errors identify the offending rows.
-    pub(super) reports_faulty_rows: bool,
+    pub(super) errors_identify_rows: bool,
     /// Rows written by transactions.
     pub(super) written: usize,
     pub(super) last_row_number: u128,
@@ -141,7 +141,7 @@ impl Server {
         let (position, kind) = *faults.first()?;
         Some(Failure {
             kind,
-            at_fault: if self.reports_faulty_rows {
+            at_fault: if self.errors_identify_rows {
                 vec![position]
             } else {
                 Vec::new()

@@ -62,7 +62,7 @@ pub(super) enum Step {
         has_packet_ins: bool,
     },
     /// A router starts or stops using a neighbour.
-    ToggleUse { router: usize, address: usize },
+    ToggleNeighbourUse { router: usize, address: usize },
     /// A follower sends a request for a neighbour.
     Request { router: usize, address: usize },
     /// Time passes.
@@ -90,7 +90,7 @@ pub(super) struct World {
     node_ips: BTreeSet<usize>,
     mode: Mode,
     /// The `(external port, neighbour)` pairs that currently carry traffic.
-    uses: BTreeSet<(Arc<str>, IpAddr)>,
+    pairs_in_use: BTreeSet<(Arc<str>, IpAddr)>,
     /// The driver's cache of the rows it has passed to the mirror.
     cache: BTreeMap<Uuid, BindingRow>,
 }
@@ -120,14 +120,14 @@ fn on_link_with_next_hops(addresses: &[&str]) -> Arc<OnLink> {
 }
 
 impl World {
-    pub(super) fn new(reports_faulty_rows: bool) -> Self {
-        Self::with_max_neighbours(None, reports_faulty_rows)
+    pub(super) fn new(errors_identify_rows: bool) -> Self {
+        Self::with_max_neighbours(None, errors_identify_rows)
     }
 
     /// Creates a world with a limit on mirrored neighbours.
     pub(super) fn with_max_neighbours(
         neighbours: Option<usize>,
-        reports_faulty_rows: bool,
+        errors_identify_rows: bool,
     ) -> Self {
         let settings = Settings {
             neighbours,
@@ -136,7 +136,7 @@ impl World {
         let mut world = Self {
             mirror: Mirror::new(settings),
             server: Server {
-                reports_faulty_rows,
+                errors_identify_rows,
                 ..Server::default()
             },
             settings,
@@ -153,13 +153,13 @@ impl World {
                 has_packet_ins: true,
                 drops_requests: false,
             },
-            uses: BTreeSet::new(),
+            pairs_in_use: BTreeSet::new(),
             cache: BTreeMap::new(),
         };
         for router in 0..3 {
             world.server.datapaths.insert(datapath(router));
         }
-        world.regroup();
+        world.apply_mode_and_members();
         world.mirror.on_synced(world.now);
         world
     }
@@ -187,22 +187,22 @@ impl World {
         }
     }
 
-    fn regroup(&mut self) {
+    fn apply_mode_and_members(&mut self) {
         let members = self.members();
         self.mirror.set_mode(self.mode.clone());
         self.mirror.set_group(members, self.now);
     }
 
     /// Reports the pairs in use, as the shared lookup would.
-    pub(super) fn report_uses(&mut self) {
-        let uses: Vec<_> = self.uses.iter().cloned().collect();
+    pub(super) fn report_neighbours_in_use(&mut self) {
+        let pairs_in_use: Vec<_> = self.pairs_in_use.iter().cloned().collect();
         let has_lookup = self.mode.setting == MirrorTo::Auto;
-        let used = if has_lookup {
-            Some(uses.as_slice())
+        let reported_pairs = if has_lookup {
+            Some(pairs_in_use.as_slice())
         } else {
             None
         };
-        self.mirror.set_shared_lookup(used, self.now);
+        self.mirror.set_shared_lookup(reported_pairs, self.now);
     }
 
     pub(super) fn advance(&mut self, ms: u64) {
@@ -263,21 +263,21 @@ impl World {
             Step::SetSource { router } => {
                 if self.router_exists[router] {
                     self.source = router;
-                    self.regroup();
+                    self.apply_mode_and_members();
                 }
             }
             Step::ToggleNodeIp { address } => {
                 if !self.node_ips.remove(&address) {
                     self.node_ips.insert(address);
                 }
-                self.regroup();
+                self.apply_mode_and_members();
             }
-            Step::ToggleUse { router, address } => {
+            Step::ToggleNeighbourUse { router, address } => {
                 let pair = (port(router).into(), ADDRESSES[address].parse().unwrap());
-                if !self.uses.remove(&pair) {
-                    self.uses.insert(pair);
+                if !self.pairs_in_use.remove(&pair) {
+                    self.pairs_in_use.insert(pair);
                 }
-                self.report_uses();
+                self.report_neighbours_in_use();
             }
             Step::SetMode {
                 setting,
@@ -285,7 +285,7 @@ impl World {
             } => {
                 self.mode.setting = setting;
                 self.mode.has_packet_ins = has_packet_ins;
-                self.regroup();
+                self.apply_mode_and_members();
             }
             Step::Request { router, address } => {
                 let ip = ADDRESSES[address].parse().unwrap();
@@ -345,7 +345,7 @@ impl World {
         } else {
             self.server.delete_router(&port(router), datapath(router));
         }
-        self.regroup();
+        self.apply_mode_and_members();
     }
 
     /// Delivers one message to the mirror. Returns `false` if there was none.
@@ -409,7 +409,7 @@ impl World {
     /// Reads notifications and sends transactions until none is left.
     pub(super) fn run_until_quiet(&mut self) {
         self.server.next_failure = None;
-        self.report_uses();
+        self.report_neighbours_in_use();
         while self.deliver_message() || self.send_batch() {}
     }
 
@@ -432,7 +432,9 @@ impl World {
         for operation in recompute_for(all_as_next_hops) {
             if self.mode.setting == MirrorTo::Auto
                 && matches!(operation.write, RowWrite::Insert { .. })
-                && self.uses.contains(&(operation.port.clone(), operation.ip))
+                && self
+                    .pairs_in_use
+                    .contains(&(operation.port.clone(), operation.ip))
                 && self.is_below_row_limit(&operation.port)
                 && !operations.contains(&operation)
             {
@@ -455,10 +457,11 @@ impl World {
             .is_none_or(|limit| row_count < limit)
     }
 
-    /// Returns the recomputed writes for admitted neighbours.
-    pub(super) fn admitted_writes(&self) -> Vec<RowOperation> {
+    /// Returns the recomputed writes, except for neighbours that the mirror leaves out, such as
+    /// those over its limit.
+    pub(super) fn writes_for_mirrored_neighbours(&self) -> Vec<RowOperation> {
         let mut operations = self.recomputed_writes();
-        operations.retain(|operation| !self.mirror.is_not_admitted(operation.ip));
+        operations.retain(|operation| !self.mirror.is_left_out(operation.ip));
         operations
     }
 

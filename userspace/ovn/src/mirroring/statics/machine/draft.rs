@@ -65,9 +65,10 @@ impl StaticBindings {
         }
 
         // A rejected transaction is retried in halves to isolate the offending row.
-        while let Some(half) = self.writer.pop_half() {
-            let mut draft = Draft::new(now, usize::MAX);
-            for (key, _) in half {
+        while let Some(rows_to_retry) = self.writer.pop_retry_batch() {
+            let no_row_limit = usize::MAX;
+            let mut draft = Draft::new(now, no_row_limit);
+            for (key, _) in rows_to_retry {
                 self.draft_key(key, &mut draft);
             }
             if let Some(batch) = self.start_batch(draft, Urgency::Normal) {
@@ -98,13 +99,13 @@ impl StaticBindings {
             return None;
         }
         let mut draft = Draft::new(now, self.settings.chunk_rows);
-        while let Some(port) = self.urgent_ports.first().copied() {
+        while let Some(port) = self.ports_to_clean_up.first().copied() {
             self.draft_port(port, &mut draft);
             if draft.is_full() {
                 break;
             }
             // Rows with a pending write are re-evaluated once the monitor reports it.
-            self.urgent_ports.remove(&port);
+            self.ports_to_clean_up.remove(&port);
         }
         self.start_batch(draft, Urgency::Urgent)
     }
@@ -168,7 +169,7 @@ impl StaticBindings {
             let wanted_binding = *wanted_by_bridge
                 .entry(target.bridge.as_deref())
                 .or_insert_with(|| self.wanted_on_port(target, ip));
-            let nodes_known = self.wanted.is_some();
+            let nodes_known = self.has_read_nodes();
             let rule = choose_rule(target.treatment, self.mode, wanted_binding, nodes_known);
             let port_rows = port_rows
                 .iter()
@@ -207,6 +208,11 @@ impl StaticBindings {
         })
     }
 
+    /// The wanted bindings come from the Node objects, and are `None` until those have been read.
+    fn has_read_nodes(&self) -> bool {
+        self.wanted.is_some()
+    }
+
     fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
         let port = self.ports.by_id.get(&key.port)?;
         let target = port.target.as_ref()?;
@@ -214,7 +220,7 @@ impl StaticBindings {
             return None;
         }
         let wanted_binding = self.wanted_on_port(target, key.ip);
-        let nodes_known = self.wanted.is_some();
+        let nodes_known = self.has_read_nodes();
         let rule = choose_rule(target.treatment, self.mode, wanted_binding, nodes_known);
         Some((port, rule))
     }

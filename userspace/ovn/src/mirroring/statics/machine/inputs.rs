@@ -41,7 +41,7 @@ impl StaticBindings {
             .filter(|(_, port)| port.target.is_some())
             .map(|(id, _)| *id)
             .collect();
-        let mut has_non_urgent_change = false;
+        let mut must_reevaluate_all_ips = false;
         for target in targets {
             let id = self.ports.intern(&target.port);
             dropped_targets.remove(&id);
@@ -52,16 +52,16 @@ impl StaticBindings {
                 continue;
             }
             port.target = Some(target.clone());
-            port.guard_failures = 0;
+            port.missing_port_failures = 0;
             port.backoff_until = None;
             // The port has changed, so its existing backoffs no longer apply.
             self.contested_rows.forget(|key| key.port == id);
             self.writer.refused.forget(|key| key.port == id);
-            has_non_urgent_change |= !self.is_urgent(id);
-            self.update_urgency(id);
+            must_reevaluate_all_ips |= !self.needs_cleanup(id);
+            self.update_cleanup_queue(id);
         }
 
-        if has_non_urgent_change && self.synced {
+        if must_reevaluate_all_ips && self.synced {
             self.changed_ips.append(&mut self.all_ips());
             self.extend_window(now);
         }
@@ -69,13 +69,13 @@ impl StaticBindings {
             if let Some(port) = self.ports.by_id.get_mut(&id) {
                 port.target = None;
             }
-            self.urgent_ports.remove(&id);
+            self.ports_to_clean_up.remove(&id);
             self.ports.remove_if_unused(id);
         }
     }
 
     /// Replaces the desired bindings. `None` means that the nodes are unknown. The only writes in
-    /// that state are deletions for `Mode::Withdraw` and for leaving, deleted or recreated ports.
+    /// that state are deletions for `Mode::Withdraw` and for ports that need cleanup.
     pub fn set_wanted(&mut self, wanted: Option<&WantedBindings>, now: Millis) {
         let Some(wanted) = wanted else {
             self.wanted = None;
@@ -198,7 +198,7 @@ impl StaticBindings {
         self.extend_window(now);
         let ports: Vec<PortId> = self.ports.by_id.keys().copied().collect();
         for port in ports {
-            self.update_urgency(port);
+            self.update_cleanup_queue(port);
         }
     }
 
@@ -210,7 +210,7 @@ impl StaticBindings {
         self.window = None;
         self.changed_ips.clear();
         self.ready_ips.clear();
-        self.urgent_ports.clear();
+        self.ports_to_clean_up.clear();
     }
 
     /// Returns whether we may bind `ip`. Only masquerade addresses are excluded.
@@ -218,8 +218,9 @@ impl StaticBindings {
         !self.settings.masquerade.contains(ip)
     }
 
-    pub(super) fn is_urgent(&self, port: PortId) -> bool {
-        self.ports.by_id.get(&port).is_some_and(Port::is_urgent)
+    /// Whether our rows for `port` must be deleted immediately.
+    pub(super) fn needs_cleanup(&self, port: PortId) -> bool {
+        self.ports.by_id.get(&port).is_some_and(Port::needs_cleanup)
     }
 
     /// Opens or extends the batching window.
@@ -249,8 +250,8 @@ impl StaticBindings {
             }
             Origin::OtherClient => {}
         }
-        if self.is_urgent(key.port) {
-            self.urgent_ports.insert(key.port);
+        if self.needs_cleanup(key.port) {
+            self.ports_to_clean_up.insert(key.port);
             return;
         }
 
@@ -262,15 +263,16 @@ impl StaticBindings {
         self.counters.contested += 1;
         if self.contested_rows.len() < MAX_CONTESTED_ROWS || self.contested_rows.has(&key) {
             let no_jitter = 0;
-            // Skip the backoff for the first correction.
-            let pause = |corrections: u32| match corrections {
+            // Skip the backoff for the first correction. Correction N waits as long as retry N + 1,
+            // so the delay starts at four times the initial one and doubles up to its limit.
+            let delay_ms = |corrections: u32| match corrections {
                 1 => 0,
                 _ => self
                     .settings
                     .retry
-                    .pause(corrections.saturating_add(1), no_jitter),
+                    .delay_ms(corrections.saturating_add(1), no_jitter),
             };
-            let until = self.contested_rows.back_off(key, pause, now);
+            let until = self.contested_rows.back_off(key, delay_ms, now);
             if until > now {
                 self.retry_timers.schedule(key, until);
                 return;
@@ -282,21 +284,21 @@ impl StaticBindings {
 
     /// Queues a row for evaluation, bypassing the batching window.
     pub(super) fn requeue(&mut self, key: Key) {
-        if self.is_urgent(key.port) {
-            self.update_urgency(key.port);
+        if self.needs_cleanup(key.port) {
+            self.update_cleanup_queue(key.port);
         } else {
             self.ready_ips.insert(key.ip);
         }
     }
 
-    /// Schedules the immediate deletion of our rows at a port that is leaving, gone or recreated.
-    /// For any other port, cancels that deletion.
-    fn update_urgency(&mut self, id: PortId) {
-        if self.synced && self.is_urgent(id) {
-            self.urgent_ports.insert(id);
+    /// Schedules the immediate deletion of our rows at a port that needs cleanup, such as a deleted
+    /// or recreated one. For any other port, cancels that deletion.
+    fn update_cleanup_queue(&mut self, id: PortId) {
+        if self.synced && self.needs_cleanup(id) {
+            self.ports_to_clean_up.insert(id);
             self.finish_port_cleanup(id);
         } else {
-            self.urgent_ports.remove(&id);
+            self.ports_to_clean_up.remove(&id);
         }
     }
 
@@ -307,17 +309,17 @@ impl StaticBindings {
         self.finish_port_cleanup(port);
     }
 
-    /// Completes a port's urgent deletion once all our rows are gone and no write is in flight.
+    /// Completes a port's cleanup once all our rows are gone and no write is in flight.
     ///
     /// A deleted port also stops being a target, because if it reappears on another chassis, its
-    /// rows belong to that agent. Ports that are unmanaged and empty are removed.
+    /// rows belong to the agent there. Ports that are unmanaged and empty are removed.
     pub(super) fn finish_port_cleanup(&mut self, id: PortId) {
-        let is_cleaned_up = |port: &Port| port.our_rows == 0 && port.is_urgent();
+        let is_cleaned_up = |port: &Port| port.our_rows == 0 && port.needs_cleanup();
         if self.synced
             && self.ports.by_id.get(&id).is_some_and(is_cleaned_up)
             && !self.is_port_busy(id)
         {
-            self.urgent_ports.remove(&id);
+            self.ports_to_clean_up.remove(&id);
             if let Some(port) = self.ports.by_id.get_mut(&id)
                 && port.treatment() == Some(Treatment::Gone)
             {

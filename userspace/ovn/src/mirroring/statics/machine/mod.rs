@@ -1,8 +1,8 @@
 //! The static binding state machine. It consumes target ports, node IPs and row updates, and
 //! produces northbound transactions.
 
+mod conflicting_rows;
 mod draft;
-mod in_the_way;
 mod inputs;
 mod outcome;
 
@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-pub use self::in_the_way::ConflictingRow;
+pub use self::conflicting_rows::ConflictingRow;
 use super::{
     Owner, Reason, RowWrite, Treatment,
     keep_or_delete::StoredRow,
@@ -40,11 +40,12 @@ struct BatchingWindow {
 ///
 /// ```text
 /// row, target or node IP changes ──▶ batching window (1 to 5 s) ──▶ ready ──▶ normal transaction
-/// port leaves or is deleted ────────────────────────────────────────────────▶ urgent transaction
+/// port is deleted or no longer a follower ──────────────────────────────────▶ urgent transaction
 /// ```
 ///
 /// A *target* is a router port whose rows the agent manages. One transaction of each kind may be in
 /// flight. Writes that the server rejects, or that the monitor never reports, are queued again.
+/// If it is unclear which row caused a rejection, the transaction is *bisected*: retried in halves.
 ///
 /// The state machine never blocks or reads the clock. After each event, and again at
 /// [`next_deadline`](Self::next_deadline), call [`take_batch`](Self::take_batch) until it returns
@@ -70,7 +71,7 @@ pub struct StaticBindings {
     /// Addresses to evaluate on every port for the next transaction.
     ready_ips: BTreeSet<IpAddr>,
     /// Ports from which our rows must be deleted immediately.
-    urgent_ports: BTreeSet<PortId>,
+    ports_to_clean_up: BTreeSet<PortId>,
     writer: Writer<Key, RowWrite, Reason>,
     /// Rows that other clients keep changing.
     contested_rows: Backoffs<Key>,
@@ -104,7 +105,7 @@ impl StaticBindings {
         let has_normal_work = self.writer.is_bisecting() || !self.ready_ips.is_empty();
         let can_send_normal = has_normal_work && !self.writer.has_pending(Urgency::Normal);
         let can_send_urgent =
-            !self.urgent_ports.is_empty() && !self.writer.has_pending(Urgency::Urgent);
+            !self.ports_to_clean_up.is_empty() && !self.writer.has_pending(Urgency::Urgent);
         let next_batch_at = if can_send_normal || can_send_urgent {
             Some(self.writer.pause_until)
         } else {
@@ -131,14 +132,9 @@ impl StaticBindings {
     /// Returns when the batching window closes: after a quiet period following the last change, but
     /// no later than the maximum delay after the first change.
     fn window_end(&self) -> Option<Millis> {
-        let Settings {
-            gather_ms: quiet_period_ms,
-            most_gather_ms: max_delay_ms,
-            ..
-        } = self.settings;
         let window = self.window?;
-        let quiet_period_end = window.last.after(quiet_period_ms);
-        let latest_end = window.first.after(max_delay_ms);
+        let quiet_period_end = window.last.after(self.settings.debounce_ms());
+        let latest_end = window.first.after(self.settings.max_delay_ms());
         Some(quiet_period_end.min(latest_end))
     }
 
@@ -153,7 +149,7 @@ impl StaticBindings {
     fn has_queued_work(&self) -> bool {
         !self.changed_ips.is_empty()
             || !self.ready_ips.is_empty()
-            || !self.urgent_ports.is_empty()
+            || !self.ports_to_clean_up.is_empty()
             || self.writer.is_bisecting()
     }
 
@@ -196,8 +192,8 @@ impl StaticBindings {
         self.table.ips().filter(is_bound_on_all_followers).collect()
     }
 
-    /// Checks whether our rows on `bridge` all bind `ip` to `mac`, and returns the first MAC that
-    /// differs. Only [`Owner::Ours`] rows are checked.
+    /// Returns the MAC of the first row on `bridge` that binds `ip` to a MAC other than `mac`.
+    /// Only [`Owner::Ours`] rows are checked.
     #[must_use]
     pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
         self.table.rows_for(ip).iter().find_map(|(port, row)| {
@@ -234,9 +230,9 @@ impl StaticBindings {
             .by_id
             .iter()
             .filter(|(id, port)| {
-                port.treatment().is_some_and(|treatment| {
+                port.treatment().is_some_and(|router_state| {
                     let may_have_our_rows =
-                        !self.synced || treatment == Treatment::Follower || port.our_rows > 0;
+                        !self.synced || router_state == Treatment::Follower || port.our_rows > 0;
                     may_have_our_rows || self.is_port_busy(**id)
                 })
             })
@@ -264,8 +260,8 @@ impl StaticBindings {
         let mut our_rows = 0;
         let mut ports_in_backoff = 0;
         for port in self.ports.by_id.values() {
-            if let Some(treatment) = port.treatment() {
-                *targets.entry(treatment).or_default() += 1;
+            if let Some(router_state) = port.treatment() {
+                *targets.entry(router_state).or_default() += 1;
                 our_rows += port.our_rows;
             }
             if port.backoff_until.is_some_and(|until| now < until) {
@@ -282,13 +278,10 @@ impl StaticBindings {
             rows: self.table.len(),
             ours: our_rows,
             unreadable: self.unparseable_rows.len(),
-            // Other programs' rows that bind a node to the wrong MAC.
             in_the_way: self.conflicting_rows().count(),
             waiting: self.has_queued_work(),
             in_flight: self.writer.in_flight().count(),
-            // Rows that the server refused, or that another client keeps changing.
             held: rows_in_backoff,
-            // Ports that get no inserts for now, because they were missing at the last attempt.
             barred_ports: ports_in_backoff,
             counters: self.counters,
         }

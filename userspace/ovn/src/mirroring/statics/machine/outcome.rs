@@ -1,5 +1,7 @@
 //! Handles the results of static binding transactions: records commits, and schedules retries and
 //! backoffs after failures.
+//!
+//! A *guard* is an operation that fails the transaction if a router port no longer exists.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,11 @@ use crate::{
     },
 };
 
-/// Extra time to wait for the OVSDB monitor per unreported row. If the monitor is merely slow,
-/// reinserting the rows would fail for each of them in turn.
+/// After a commit, we wait for the OVSDB monitor to send us the written rows. Each outstanding row
+/// extends that wait by this much.
+///
+/// If we gave up on a monitor that is
+/// merely slow, we would insert the rows again, and each insert would fail as a duplicate.
 const REPORT_WAIT_MS_PER_ROW: u64 = 10;
 
 impl StaticBindings {
@@ -36,8 +41,7 @@ impl StaticBindings {
             let extra_ms = u64::try_from(row_count)
                 .unwrap_or(u64::MAX)
                 .saturating_mul(REPORT_WAIT_MS_PER_ROW);
-            let base_wait_ms = self.settings.unseen_ms;
-            now.after(base_wait_ms.saturating_add(extra_ms))
+            now.after(self.settings.report_wait_ms().saturating_add(extra_ms))
         };
         let is_reported = |key, write: &RowWrite| is_applied(&self.table, key, write);
         let Some(committed) = self
@@ -58,7 +62,7 @@ impl StaticBindings {
             if let RowWrite::Insert { .. } = operation.write
                 && let Some(port) = self.ports.by_id.get_mut(&key.port)
             {
-                port.guard_failures = 0;
+                port.missing_port_failures = 0;
             }
         }
         // These rows need no further report from the monitor.
@@ -78,9 +82,10 @@ impl StaticBindings {
         let Some(refused) = self.writer.on_failure(id, failure, retry, errors, now) else {
             return;
         };
-        for (key, until) in refused.at_fault {
+        for (key, until) in refused.offending {
             self.retry_timers.schedule(key, until);
         }
+        // The remaining rows did not cause the failure, so they need no backoff.
         for (key, _) in refused.others {
             self.requeue(key);
         }
@@ -91,10 +96,10 @@ impl StaticBindings {
     pub(super) fn on_write_observed(&mut self, key: Key, now: Millis) {
         if !self.needs_write(key) {
             self.finish_port_cleanup(key.port);
-        } else if self.is_urgent(key.port) {
-            self.urgent_ports.insert(key.port);
+        } else if self.needs_cleanup(key.port) {
+            self.ports_to_clean_up.insert(key.port);
         } else {
-            // Batch the follow-up write like any other change.
+            // Batch the follow-up write like any other change. Start a batching window if needed.
             self.changed_ips.insert(key.ip);
             if self.window.is_none() {
                 self.extend_window(now);
@@ -105,8 +110,8 @@ impl StaticBindings {
     /// Suspends inserts on the ports whose guard failed in transaction `id`. `positions` indexes
     /// into `Batch::guards`. If there is only one guard, it is assumed to be the culprit.
     fn back_off_ports(&mut self, id: BatchId, positions: &[usize], now: Millis) {
-        // A guard checks that a port still exists. Only inserts have guards, one per port in port
-        // order. An insert is the only write that does not refer to an existing row.
+        // Only inserts have guards, one per port in port order. An insert is the only write that
+        // does not refer to an existing row.
         let guarded_ports: BTreeSet<PortId> = self
             .writer
             .rows(id)
@@ -121,8 +126,9 @@ impl StaticBindings {
             if let Some(port) = self.ports.by_id.get_mut(&port_id)
                 && (has_single_guard || positions.contains(&position))
             {
-                port.guard_failures = port.guard_failures.saturating_add(1);
-                port.backoff_until = Some(now.after(retry.pause(port.guard_failures, no_jitter)));
+                port.missing_port_failures = port.missing_port_failures.saturating_add(1);
+                port.backoff_until =
+                    Some(now.after(retry.delay_ms(port.missing_port_failures, no_jitter)));
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::{
     ids::Mac,
     mirroring::statics::{
         BridgeBindings, OwnNode, Settings, Strategy, WantedBinding, WantedBindings, Warning,
-        targets, wanted,
+        targets, wanted as wanted_bindings,
     },
     model::{
         masquerade::Masquerade,
@@ -88,7 +88,7 @@ fn plan_for_node(fixture: &NodeFixture, inventory: &Inventory) -> WantedBindings
         name: None,
         masquerade: &Masquerade::default(),
     };
-    wanted(
+    wanted_bindings(
         Some(inventory),
         &local_routers(&fixture.rows()),
         &fixture.topology(),
@@ -149,7 +149,10 @@ fn only_node_addresses_on_local_subnets_are_bound() {
     );
 
     // Without static bindings, only the local node's addresses are excluded.
-    assert_eq!(bindings.unmirrored_addresses(Strategy::Asked), bindings.own);
+    assert_eq!(
+        bindings.unmirrored_addresses(Strategy::Asked),
+        *bindings.own_addresses()
+    );
 }
 
 #[test]
@@ -298,12 +301,12 @@ fn node_without_gateway_is_ordinary_neighbour() {
 
 #[test]
 fn masquerade_address_warns_and_is_not_bound() {
-    let inside = node(&["169.254.0.9", "172.18.0.4"], Ok(MAC_A));
+    let masquerade_claim = node(&["169.254.0.9", "172.18.0.4"], Ok(MAC_A));
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let wanted = plan_for_node(
         &fixture_with(add_masquerade_subnet),
-        &inventory([("node-2", inside)]),
+        &inventory([("node-2", masquerade_claim)]),
     );
     assert_eq!(
         format_bindings(&wanted.bridges["breth0"]),
@@ -320,7 +323,7 @@ fn missing_or_empty_inventory_means_nodes_are_unknown() {
         masquerade: &Masquerade::default(),
     };
     let plan = |inventory: Option<&Inventory>| {
-        wanted(
+        wanted_bindings(
             inventory,
             &local_routers(&fixture.rows()),
             &fixture.topology(),
@@ -341,22 +344,23 @@ fn unreadable_node_does_not_affect_other_rows() {
     broken.problems.push(unreadable);
     let fixture = default_fixture();
     let mut harness = Harness::new(Settings::default());
+    let remembered_ports = BTreeSet::new();
     harness.set_targets(targets(
         &local_routers(&fixture.rows()),
         &fixture.rows(),
         &fixture.topology(),
-        &BTreeSet::new(),
+        &remembered_ports,
     ));
     harness.machine.on_synced(harness.now);
     let departing_node = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
-    let blue = "rtoe-GR_blue_node-1";
+    let blue_port = "rtoe-GR_blue_node-1";
     for (others, expected_mac) in [(vec![departing_node], Some(MAC_B)), (vec![], None)] {
         let others = others.into_iter().chain([("node-2", broken.clone())]);
         let wanted = plan_for_node(&fixture, &inventory(others));
         assert_eq!(wanted.warnings.first().unwrap().kind(), "node_problem");
         harness.set_wanted(Some(wanted));
         harness.advance_ms(5_000);
-        assert_eq!(harness.mac(blue, "172.18.0.5"), expected_mac);
+        assert_eq!(harness.mac(blue_port, "172.18.0.5"), expected_mac);
     }
 }
 
@@ -374,7 +378,7 @@ fn local_node_is_identified_by_chassis_then_name() {
             name,
             masquerade: &masquerade,
         };
-        wanted(
+        wanted_bindings(
             Some(inventory),
             &local_routers(&fixture.rows()),
             &fixture.topology(),
@@ -522,16 +526,17 @@ fn bindings_do_not_depend_on_ovs_port_numbers() {
 #[test]
 fn old_binding_is_kept_until_new_one_is_valid() {
     let fixture = default_fixture();
+    let remembered_ports = BTreeSet::new();
     let targets = targets(
         &local_routers(&fixture.rows()),
         &fixture.rows(),
         &fixture.topology(),
-        &BTreeSet::new(),
+        &remembered_ports,
     );
     let mut harness = Harness::new(Settings::default());
     harness.set_targets(targets);
     harness.machine.on_synced(harness.now);
-    let blue = "rtoe-GR_blue_node-1";
+    let blue_port = "rtoe-GR_blue_node-1";
     let unusable = || Err(Problem::UnusableMac(Mac::BROADCAST));
     // node-2 reports `mac`. If there is a `rival_mac`, node-3 claims the same address with it.
     for (mac, rival_mac, expected_mac) in [
@@ -548,9 +553,9 @@ fn old_binding_is_kept_until_new_one_is_valid() {
         let inventory = inventory(others);
         harness.set_wanted(Some(plan_for_node(&fixture, &inventory)));
         harness.advance_ms(5_000);
-        assert_eq!(harness.mac(blue, "172.18.0.4"), Some(expected_mac));
+        assert_eq!(harness.mac(blue_port, "172.18.0.4"), Some(expected_mac));
     }
     harness.set_wanted(Some(plan_for_node(&fixture, &inventory([]))));
     harness.advance_ms(5_000);
-    assert_eq!(harness.mac(blue, "172.18.0.4"), None);
+    assert_eq!(harness.mac(blue_port, "172.18.0.4"), None);
 }

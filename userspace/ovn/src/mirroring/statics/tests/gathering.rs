@@ -33,7 +33,7 @@ fn new_node_is_written_in_one_transaction_after_one_second() {
     }
     harness.advance_ms(100_000);
     assert_eq!(harness.server.transactions, 1);
-    assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
+    assert!(harness.machine.is_idle() && harness.writes_still_needed().is_empty());
 }
 
 #[test]
@@ -74,10 +74,10 @@ fn constant_flapping_is_written_every_five_seconds() {
 fn change_during_transaction_waits_for_next_window() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_B)])));
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.now = harness.now.after(500);
+    harness.advance_clock_only(500);
     assert!(harness.take_batch().is_none());
     harness.server.transact(&batch);
     harness.run_until_quiet();
@@ -107,7 +107,7 @@ fn correct_rows_are_not_rewritten_on_startup() {
     machine.set_targets(&harness.targets, harness.now);
     machine.set_wanted(harness.wanted.as_ref(), harness.now);
     machine.on_synced(harness.now);
-    harness.now = harness.now.after(60_000);
+    harness.advance_clock_only(60_000);
     assert!(machine.take_batch(harness.now).is_none());
     assert!(machine.is_idle());
     let status = machine.status(harness.now);
@@ -142,7 +142,7 @@ fn large_change_is_sent_in_sequential_chunks() {
     let ips = (1..=10_u8).map(|host| binding(&format!("172.18.7.{host}"), MAC_A));
     harness.set_wanted(Some(wanted_bindings(ips)));
     harness.machine.on_synced(harness.now);
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let first = harness.take_batch().unwrap();
     assert_eq!(first.operations.len(), 7);
     assert_eq!(first.guards.len(), 2);
@@ -154,7 +154,7 @@ fn large_change_is_sent_in_sequential_chunks() {
     harness.run_until_quiet();
     assert_eq!(harness.server.transactions, 3);
     assert_eq!(harness.server.rows_written, 20);
-    assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
+    assert!(harness.machine.is_idle() && harness.writes_still_needed().is_empty());
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn withdraw_deletes_immediately_and_retain_only_corrects() {
     // A row for a masquerade address, which no mode may delete.
     harness
         .server
-        .put_ours("rtoe-GR_blue", "169.254.0.4", MAC_A);
+        .put_with_our_mark("rtoe-GR_blue", "169.254.0.4", MAC_A);
     harness.set_mode(Mode::Retain);
     harness.set_wanted(Some(wanted_bindings([
         binding(NODE_IP, MAC_B),
@@ -186,7 +186,7 @@ fn withdraw_deletes_immediately_and_retain_only_corrects() {
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
     assert_eq!(harness.mac("rtoe-GR_blue", OTHER_IP), None);
     harness.set_mode(Mode::Withdraw);
-    harness.advance_ms(0);
+    harness.run_due_work();
     let remaining: Vec<_> = harness
         .server
         .rows

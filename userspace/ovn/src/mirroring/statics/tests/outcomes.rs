@@ -17,10 +17,10 @@ const GREEN: &str = "rtoe-GR_green";
 
 #[test]
 fn unseen_duplicate_does_not_block_other_rows() {
-    for reports_faulty_rows in [true, false] {
+    for errors_identify_rows in [true, false] {
         let mut harness = Harness::settled(wanted_bindings([]));
-        harness.server.reports_faulty_rows = reports_faulty_rows;
-        let row = harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+        harness.server.errors_identify_rows = errors_identify_rows;
+        let row = harness.server.put_with_our_mark(BLUE, NODE_IP, MAC_B);
         // Withhold the notification, so that the state machine does not know about the row.
         let notification = harness.server.outbox.pop_back().unwrap();
         harness.set_wanted(Some(wanted_bindings([
@@ -31,8 +31,7 @@ fn unseen_duplicate_does_not_block_other_rows() {
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_B));
-        let rows_in_backoff = harness.machine.status(harness.now).held;
-        assert_eq!(rows_in_backoff, 1);
+        assert_eq!(harness.machine.status(harness.now).rows_in_backoff(), 1);
         // Once the monitor reports the row, it is corrected as usual.
         harness.server.outbox.push_back(notification);
         harness.advance_ms(1_000);
@@ -44,7 +43,7 @@ fn unseen_duplicate_does_not_block_other_rows() {
 #[test]
 fn repeatedly_rejected_row_backs_off() {
     let mut harness = Harness::settled(wanted_bindings([]));
-    harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+    harness.server.put_with_our_mark(BLUE, NODE_IP, MAC_B);
     // The row is never reported, so every insert collides with it.
     harness.server.outbox.clear();
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
@@ -56,9 +55,9 @@ fn repeatedly_rejected_row_backs_off() {
 
 #[test]
 fn deleted_port_is_skipped_until_it_reappears() {
-    for reports_faulty_rows in [true, false] {
+    for errors_identify_rows in [true, false] {
         let mut harness = Harness::settled(wanted_bindings([]));
-        harness.server.reports_faulty_rows = reports_faulty_rows;
+        harness.server.errors_identify_rows = errors_identify_rows;
         harness.server.ports.remove(BLUE);
         harness.set_wanted(Some(wanted_bindings([
             binding(NODE_IP, MAC_A),
@@ -68,8 +67,7 @@ fn deleted_port_is_skipped_until_it_reappears() {
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(GREEN, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), None);
-        let ports_in_backoff = harness.machine.status(harness.now).barred_ports;
-        assert_eq!(ports_in_backoff, 1);
+        assert_eq!(harness.machine.status(harness.now).ports_in_backoff(), 1);
         // Recreate the port with the same name and a new UUID.
         let mut targets = harness.targets.clone();
         let new_uuid = uuid(77);
@@ -77,8 +75,7 @@ fn deleted_port_is_skipped_until_it_reappears() {
         harness.set_targets(targets);
         harness.advance_ms(1_000);
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
-        let ports_in_backoff = harness.machine.status(harness.now).barred_ports;
-        assert_eq!(ports_in_backoff, 0);
+        assert_eq!(harness.machine.status(harness.now).ports_in_backoff(), 0);
     }
 }
 
@@ -113,7 +110,7 @@ fn row_deleted_before_update_is_reinserted() {
 fn early_commit_reply_does_not_duplicate_writes() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     // Deliver the outcome ahead of the row changes.
@@ -124,12 +121,12 @@ fn early_commit_reply_does_not_duplicate_writes() {
         binding(NODE_IP, MAC_A),
         binding(OTHER_IP, MAC_A),
     ])));
-    harness.now = harness.now.after(2_000);
+    harness.advance_clock_only(2_000);
     assert!(
         harness.take_batch().is_none(),
         "the next transaction must wait until the monitor has reported the previous one"
     );
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert_eq!(harness.server.transactions, 2);
     assert_eq!(harness.server.rows_written, 4);
 }
@@ -139,7 +136,7 @@ fn late_notification_of_own_write_is_not_contention() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     for mac in [MAC_B, MAC_A, MAC_B, MAC_A] {
         harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, mac)])));
-        harness.now = harness.now.after(1_000);
+        harness.advance_clock_only(1_000);
         let batch = harness.take_batch().unwrap();
         harness.server.transact(&batch);
         // Deliver the outcome ahead of the row changes.
@@ -150,8 +147,7 @@ fn late_notification_of_own_write_is_not_contention() {
         harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, other)])));
         while harness.deliver_next() {}
         assert_eq!(harness.machine.counters.contested, 0);
-        let rows_in_backoff = harness.machine.status(harness.now).held;
-        assert_eq!(rows_in_backoff, 0);
+        assert_eq!(harness.machine.status(harness.now).rows_in_backoff(), 0);
     }
     harness.advance_ms(1_000);
     assert_eq!(
@@ -164,7 +160,7 @@ fn late_notification_of_own_write_is_not_contention() {
 fn unreported_commit_is_retried_after_timeout() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     let outcome = harness.server.outbox.pop_back().unwrap();
@@ -178,14 +174,15 @@ fn unreported_commit_is_retried_after_timeout() {
     assert_eq!(harness.server.transactions, 1);
     harness.advance_ms(1);
     assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
-    assert_eq!(harness.machine.counters.errors.unseen, 2);
+    let unreported_rows = harness.machine.counters.errors.unseen;
+    assert_eq!(unreported_rows, 2);
 }
 
 #[test]
 fn reconnect_writes_only_missing_rows() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     // The transaction's outcome is lost with the connection.
@@ -208,7 +205,7 @@ fn reconnect_writes_only_missing_rows() {
 #[test]
 fn deduplication_keeps_row_with_correct_mac() {
     let mut harness = Harness::settled(wanted_bindings([binding("fd00::4", MAC_A)]));
-    harness.server.put_ours(BLUE, "FD00:0::4", MAC_B);
+    harness.server.put_with_our_mark(BLUE, "FD00:0::4", MAC_B);
     let correct_row = harness.server.find(BLUE, "fd00::4").unwrap();
     harness.advance_ms(2_000);
     assert_eq!(harness.server.find(BLUE, "FD00:0::4"), None);
@@ -217,8 +214,8 @@ fn deduplication_keeps_row_with_correct_mac() {
     // If only the non-canonical row has the correct MAC, it is kept and nothing is inserted.
     let mut harness = Harness::new(Settings::default());
     harness.set_targets(vec![target(BLUE, Treatment::Follower)]);
-    harness.server.put_ours(BLUE, "fd00::4", MAC_B);
-    let correct_row = harness.server.put_ours(BLUE, "FD00:0::4", MAC_A);
+    harness.server.put_with_our_mark(BLUE, "fd00::4", MAC_B);
+    let correct_row = harness.server.put_with_our_mark(BLUE, "FD00:0::4", MAC_A);
     harness.set_wanted(Some(wanted_bindings([binding("fd00::4", MAC_A)])));
     while harness.deliver_next() {}
     harness.machine.on_synced(harness.now);
@@ -263,7 +260,7 @@ fn row_taken_over_during_deletion_stays_tracked() {
 }
 
 #[test]
-fn legacy_row_is_replaced_in_one_transaction() {
+fn row_from_earlier_release_is_replaced_in_one_transaction() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.server.put_as(Owner::Earlier, BLUE, NODE_IP, MAC_A);
     harness.advance_ms(2_000);
@@ -280,13 +277,13 @@ fn legacy_row_is_replaced_in_one_transaction() {
 #[test]
 fn row_with_invalid_address_is_kept_and_counted() {
     let mut harness = Harness::settled(wanted_bindings([]));
-    let row = harness.server.put_ours(BLUE, "no address", MAC_A);
+    let row = harness.server.put_with_our_mark(BLUE, "no address", MAC_A);
     harness.advance_ms(10_000);
     assert!(harness.server.rows.contains_key(&row));
     assert_eq!(harness.machine.status(harness.now).unreadable, 1);
     assert_eq!(harness.server.transactions, 0);
     harness.server.delete(row);
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert_eq!(harness.machine.status(harness.now).unreadable, 0);
 }
 
@@ -294,7 +291,7 @@ fn row_with_invalid_address_is_kept_and_counted() {
 fn corrections_to_contested_row_back_off() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     for _ in 0..300 {
-        harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+        harness.server.put_with_our_mark(BLUE, NODE_IP, MAC_B);
         harness.advance_ms(1_000);
     }
     assert!(
@@ -342,12 +339,12 @@ fn duplicate_index_error_identifies_offending_row() {
         binding(NODE_IP, MAC_A),
         binding(OTHER_IP, MAC_A),
     ])));
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \
         identical values (rtoe-GR_green and \"172.18.0.5\") for index on columns";
-    let [position] = batch.blame(details).try_into().unwrap();
-    let operation = &batch.operations[position];
+    let [offending_index] = batch.blame(details).try_into().unwrap();
+    let operation = &batch.operations[offending_index];
     assert_eq!(&*operation.port, GREEN);
     assert_eq!(operation.ip.to_string(), OTHER_IP);
     assert_eq!(operation.write, RowWrite::Insert { mac: MAC_A });
@@ -358,7 +355,7 @@ fn address_is_reported_written_once_all_followers_have_it() {
     let mut harness = Harness::with_two_followers(wanted_bindings([binding(NODE_IP, MAC_A)]));
     let fully_bound_count =
         |harness: &Harness| harness.machine.fully_bound_addresses("breth0").len();
-    harness.server.put_ours(BLUE, NODE_IP, MAC_A);
+    harness.server.put_with_our_mark(BLUE, NODE_IP, MAC_A);
     while harness.deliver_next() {}
     assert_eq!(fully_bound_count(&harness), 0);
     harness.advance_ms(10_000);

@@ -18,25 +18,29 @@ use crate::{
 
 /// The router ports under test: label in the tables below, port name, and addresses.
 const PORTS: [(&str, &str, Addresses); 9] = [
-    ("follower", "rtoe-GR_blue_node-1", ON_DEFAULT),
-    ("default source", "rtoe-GR_node-1", ON_DEFAULT),
-    ("uplink source", "rtoe-GR_amber_node-1", ON_UPLINK),
-    ("uplink follower", "rtoe-GR_navy_node-1", ON_UPLINK),
-    ("no ofport", "rtoe-GR_held_node-1", ON_DEFAULT),
-    ("on a VLAN", "rtoe-GR_vlan_node-1", ON_DEFAULT),
-    ("removed router", "rtoe-GR_former_node-1", ON_DEFAULT),
-    ("other chassis", "rtoe-GR_node-2", ON_DEFAULT),
-    ("internal port", "rtos-node-1", ON_DEFAULT),
+    ("follower", "rtoe-GR_blue_node-1", DEFAULT_BRIDGE_IPS),
+    ("default source", "rtoe-GR_node-1", DEFAULT_BRIDGE_IPS),
+    ("uplink source", "rtoe-GR_amber_node-1", UPLINK_BRIDGE_IPS),
+    ("uplink follower", "rtoe-GR_navy_node-1", UPLINK_BRIDGE_IPS),
+    ("no ofport", "rtoe-GR_unplugged_node-1", DEFAULT_BRIDGE_IPS),
+    ("on a VLAN", "rtoe-GR_vlan_node-1", DEFAULT_BRIDGE_IPS),
+    (
+        "removed router",
+        "rtoe-GR_former_node-1",
+        DEFAULT_BRIDGE_IPS,
+    ),
+    ("other chassis", "rtoe-GR_node-2", DEFAULT_BRIDGE_IPS),
+    ("internal port", "rtos-node-1", DEFAULT_BRIDGE_IPS),
 ];
 
 /// One address per table column: a node with a row, a new node without one, a removed node,
-/// masquerade addresses from the default (1) and configured (2) subnets, and an unrelated host.
+/// masquerade addresses from the default and a custom subnet, and an unrelated host.
 type Addresses = [&'static str; 6];
 
 /// The index of the "new node" column in `Addresses`.
 const NEW_NODE_COLUMN: usize = 1;
 
-const ON_DEFAULT: Addresses = [
+const DEFAULT_BRIDGE_IPS: Addresses = [
     "172.18.0.4",
     "172.18.0.5",
     "172.18.0.9",
@@ -44,7 +48,7 @@ const ON_DEFAULT: Addresses = [
     "100.64.0.2",
     "192.0.2.7",
 ];
-const ON_UPLINK: Addresses = [
+const UPLINK_BRIDGE_IPS: Addresses = [
     "10.9.0.4",
     "10.9.0.5",
     "10.9.0.9",
@@ -55,7 +59,7 @@ const ON_UPLINK: Addresses = [
 
 /// Expected results for `Mode::Write` once the nodes are known.
 const WRITING: &str = "
-    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    port            | node    | new node | removed node | default masq | custom masq  | unrelated
     follower        | repair  | insert   | delete       | keep         | keep         | delete
     default source  | delete  | -        | delete       | keep         | keep         | delete
     uplink source   | repair  | -        | delete       | keep         | keep         | delete
@@ -68,7 +72,7 @@ const WRITING: &str = "
 
 /// Expected results before the inventory is loaded or after it is lost.
 const NODES_UNKNOWN: &str = "
-    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    port            | node    | new node | removed node | default masq | custom masq  | unrelated
     follower        | keep    | -        | keep         | keep         | keep         | keep
     default source  | keep    | -        | keep         | keep         | keep         | keep
     uplink source   | keep    | -        | keep         | keep         | keep         | keep
@@ -81,7 +85,7 @@ const NODES_UNKNOWN: &str = "
 
 /// Expected results for `Mode::Retain`, while the mirror writes its own rows.
 const RETAINED: &str = "
-    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    port            | node    | new node | removed node | default masq | custom masq  | unrelated
     follower        | repair  | -        | delete       | keep         | keep         | delete
     default source  | delete  | -        | delete       | keep         | keep         | delete
     uplink source   | repair  | -        | delete       | keep         | keep         | delete
@@ -95,7 +99,7 @@ const RETAINED: &str = "
 /// Expected results for `Mode::Withdraw`, as during cleanup or with too many rows. They do
 /// not depend on the inventory.
 const WITHDRAWN: &str = "
-    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    port            | node    | new node | removed node | default masq | custom masq  | unrelated
     follower        | delete  | -        | delete       | keep         | keep         | delete
     default source  | delete  | -        | delete       | keep         | keep         | delete
     uplink source   | delete  | -        | delete       | keep         | keep         | delete
@@ -106,7 +110,7 @@ const WITHDRAWN: &str = "
     other chassis   | keep    | -        | keep         | keep         | keep         | keep
     internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
-/// The local node. The network "held" has no OpenFlow port number (ofport). The network "vlan" is
+/// The local node. The network "unplugged" has no OpenFlow port number (ofport). The network "vlan" is
 /// on a VLAN, so its router cannot be a follower.
 fn node_fixture() -> NodeFixture {
     let mut node = NodeFixture::new(&[
@@ -114,7 +118,7 @@ fn node_fixture() -> NodeFixture {
         Network::user_defined("blue", 3),
         Network {
             ofport: -1,
-            ..Network::user_defined("held", 4)
+            ..Network::user_defined("unplugged", 4)
         },
         Network {
             vlan: 7,
@@ -174,12 +178,12 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let rows = node.rows();
     let topology = node.topology();
     // The port of the removed router, which the fixture does not contain.
-    let remembered = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
-    let own = OwnNode {
+    let former_ports = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
+    let own_node = OwnNode {
         name: None,
         masquerade: &masquerade,
     };
-    let bindings = wanted(inventory, &local_routers(&rows), &topology, own);
+    let bindings = wanted(inventory, &local_routers(&rows), &topology, own_node);
     let mut harness = Harness::new(Settings {
         masquerade: masquerade.clone(),
         ..Settings::default()
@@ -200,12 +204,12 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         &local_routers(&rows),
         &rows,
         &topology,
-        &remembered,
+        &former_ports,
     ));
     harness.machine.on_synced(harness.now);
     harness.advance_ms(60_000);
     assert!(harness.machine.is_idle());
-    assert_eq!(harness.recomputed_writes(), []);
+    assert_eq!(harness.writes_still_needed(), []);
 
     let action_for = |port: &str, address: &str, column: usize| match harness.mac(port, address) {
         None if starts_without_row(column) => "-",
@@ -244,7 +248,8 @@ fn normalise(table: &str) -> String {
 #[test]
 fn own_rows_track_node_and_port_state() {
     let inventory = inventory();
-    for owner in [Owner::Ours, Owner::Earlier] {
+    let earlier_release = Owner::Earlier;
+    for owner in [Owner::Ours, earlier_release] {
         let actual = |mode, inventory| outcome(owner, mode, inventory);
         assert_eq!(actual(Mode::Write, Some(&inventory)), normalise(WRITING));
         assert_eq!(actual(Mode::Write, None), normalise(NODES_UNKNOWN));

@@ -34,7 +34,7 @@ pub(crate) struct Server {
     /// If set, the next transaction fails with this error.
     pub(crate) next_failure: Option<FailureKind>,
     /// Whether errors report which row or guard is at fault.
-    pub(crate) reports_faulty_rows: bool,
+    pub(crate) errors_identify_rows: bool,
     pub(crate) transactions: usize,
     pub(crate) rows_written: usize,
     last_uuid: u128,
@@ -47,7 +47,7 @@ impl Default for Server {
             ports: BTreeMap::new(),
             outbox: VecDeque::new(),
             next_failure: None,
-            reports_faulty_rows: true,
+            errors_identify_rows: true,
             transactions: 0,
             rows_written: 0,
             // Start well above the UUIDs that tests pick themselves.
@@ -81,7 +81,7 @@ impl Server {
     }
 
     /// Writes a row as the agent would.
-    pub(crate) fn put_ours(&mut self, port: &str, address: &str, mac: Mac) -> Uuid {
+    pub(crate) fn put_with_our_mark(&mut self, port: &str, address: &str, mac: Mac) -> Uuid {
         self.put_as(Owner::Ours, port, address, mac)
     }
 
@@ -150,7 +150,7 @@ impl Server {
             .iter()
             .position(|guard| self.ports.get(&guard.port) != Some(&guard.port_row));
         let faulty_positions = |position: usize| {
-            if self.reports_faulty_rows {
+            if self.errors_identify_rows {
                 vec![position]
             } else {
                 Vec::new()
@@ -184,7 +184,7 @@ impl Server {
                 RowWrite::Insert { mac } => {
                     let guarded = batch.guards.iter().any(|guard| guard.port == *port);
                     assert!(guarded, "{operation:?} has no guard");
-                    self.put_ours(port, &operation.ip.to_string(), mac);
+                    self.put_with_our_mark(port, &operation.ip.to_string(), mac);
                     true
                 }
                 RowWrite::Update { .. } => {

@@ -1,5 +1,7 @@
 //! Tests how router ports are classified into treatments, based on the contents of the OVN and OVS
 //! databases. A [`Treatment`] says whether a port's static bindings are written, kept or deleted.
+//! A `Held` port keeps its rows but gets no new ones. A `Leaving` port is no longer a follower, so
+//! its rows are deleted.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! Tests that rows are deleted immediately when their port is removed, and how paused and held
-//! ports differ.
+//! Tests that rows are deleted immediately when their port is removed. Also tests paused ports,
+//! whose rows stay unchanged, and held ports, whose rows are maintained but not added to.
 
 use super::{Harness, MAC_A, MAC_B, binding, wanted_bindings};
 use crate::mirroring::statics::{Mode, Reason, RowWrite, Treatment};
@@ -20,7 +20,7 @@ fn urgent_deletion_bypasses_batching_window() {
         // A row for a masquerade address, which must survive the deletion.
         harness
             .server
-            .put_ours("rtoe-GR_blue", "169.254.0.4", MAC_A);
+            .put_with_our_mark("rtoe-GR_blue", "169.254.0.4", MAC_A);
         harness.run_until_quiet();
         harness.set_treatment("rtoe-GR_blue", treatment);
         let batch = harness.take_batch().unwrap();
@@ -44,11 +44,13 @@ fn urgent_deletion_bypasses_contention_backoff() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     // Another client keeps overwriting the row, which puts it into backoff.
     for _ in 0..2 {
-        harness.server.put_ours("rtoe-GR_blue", NODE_IP, MAC_B);
+        harness
+            .server
+            .put_with_our_mark("rtoe-GR_blue", NODE_IP, MAC_B);
         harness.advance_ms(1_500);
     }
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert!(harness.server.find("rtoe-GR_blue", NODE_IP).is_none());
 }
 
@@ -60,7 +62,7 @@ fn urgent_deletion_does_not_wait_for_in_flight_transaction() {
         binding("172.18.0.5", MAC_B),
     ])));
     // Skip past the batching window without sending anything.
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let in_flight = harness.take_batch().unwrap();
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
     let urgent = harness.take_batch().unwrap();
@@ -70,10 +72,10 @@ fn urgent_deletion_does_not_wait_for_in_flight_transaction() {
 
     // The guard for the deleted port fails, so only the other follower ends up with the row.
     harness.server.transact(&in_flight);
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert_eq!(harness.mac("rtoe-GR_blue", "172.18.0.5"), None);
     assert_eq!(harness.mac("rtoe-GR_green", "172.18.0.5"), Some(MAC_B));
-    assert_eq!(harness.recomputed_writes(), []);
+    assert_eq!(harness.writes_still_needed(), []);
 }
 
 #[test]
@@ -81,12 +83,12 @@ fn row_racing_with_port_removal_is_deleted_once_seen() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     // Skip past the batching window without sending anything.
-    harness.now = harness.now.after(1_000);
+    harness.advance_clock_only(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
     assert!(harness.machine.remembered_ports().contains("rtoe-GR_blue"));
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), None);
     assert_eq!(harness.mac("rtoe-GR_green", NODE_IP), Some(MAC_A));
 }
@@ -107,7 +109,7 @@ fn deleted_port_is_unmanaged_after_cleanup() {
     assert_eq!(harness.machine.remembered_ports().len(), 2);
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
     assert_eq!(harness.machine.remembered_ports().len(), 2);
-    harness.advance_ms(0);
+    harness.run_due_work();
     let remembered = harness.machine.remembered_ports();
     assert_eq!(
         remembered.iter().map(|port| &**port).collect::<Vec<_>>(),
@@ -115,7 +117,9 @@ fn deleted_port_is_unmanaged_after_cleanup() {
     );
 
     // The port reappears on another chassis, where a different agent writes to it.
-    harness.server.put_ours("rtoe-GR_blue", NODE_IP, MAC_B);
+    harness
+        .server
+        .put_with_our_mark("rtoe-GR_blue", NODE_IP, MAC_B);
     harness.advance_ms(60_000);
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
 }
@@ -133,7 +137,7 @@ fn paused_port_keeps_rows_until_deleted() {
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_A));
     assert!(harness.machine.remembered_ports().contains("rtoe-GR_blue"));
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
-    harness.advance_ms(0);
+    harness.run_due_work();
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), None);
 }
 

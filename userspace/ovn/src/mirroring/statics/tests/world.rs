@@ -28,10 +28,15 @@ pub(crate) fn port_row(port: &str) -> Uuid {
     uuid((1 << 100) + port.bytes().fold(0, mix))
 }
 
+/// Builds a router port on `breth0` that may get static bindings, in a role such as follower.
 pub(crate) fn target(port: &str, treatment: Treatment) -> Target {
     Target {
         port: port.into(),
-        port_row: (treatment != Treatment::Gone).then(|| port_row(port)),
+        port_row: if treatment == Treatment::Gone {
+            None
+        } else {
+            Some(port_row(port))
+        },
         bridge: Some("breth0".into()),
         treatment,
     }
@@ -78,7 +83,8 @@ impl Harness {
         }
     }
 
-    /// Creates a synced harness with two followers and the given bindings.
+    /// Creates a harness with two followers and the given bindings. Its state machine has received
+    /// the initial snapshot, so it may start writing.
     pub(crate) fn with_two_followers(wanted: WantedBindings) -> Self {
         let mut harness = Self::new(Settings::default());
         harness.set_targets(vec![
@@ -94,7 +100,7 @@ impl Harness {
     pub(crate) fn settled(wanted: WantedBindings) -> Self {
         let mut harness = Self::with_two_followers(wanted);
         harness.advance_ms(10_000);
-        assert_eq!(harness.recomputed_writes(), []);
+        assert_eq!(harness.writes_still_needed(), []);
         harness.server.transactions = 0;
         harness.server.rows_written = 0;
         harness
@@ -112,7 +118,7 @@ impl Harness {
         self.targets = targets;
     }
 
-    /// Sets the treatment of one port.
+    /// Sets one port's role, such as follower or source.
     pub(crate) fn set_treatment(&mut self, port: &str, treatment: Treatment) {
         let mut targets = self.targets.clone();
         targets.retain(|target| &*target.port != port);
@@ -138,7 +144,9 @@ impl Harness {
         match notification {
             Notification::Row(row) => self.machine.upsert(&row, self.now),
             Notification::Gone(uuid) => self.machine.remove(uuid, self.now),
-            Notification::Outcome(id, Ok(missed)) => self.machine.on_commit(id, &missed, self.now),
+            Notification::Outcome(id, Ok(unmatched_operations)) => {
+                self.machine.on_commit(id, &unmatched_operations, self.now)
+            }
             Notification::Outcome(id, Err(failure)) => {
                 self.machine.on_failure(id, &failure, self.now)
             }
@@ -161,6 +169,16 @@ impl Harness {
         }
     }
 
+    /// Runs the work that is due now, without advancing the time.
+    pub(crate) fn run_due_work(&mut self) {
+        self.advance_ms(0);
+    }
+
+    /// Advances the time by `ms` without running the state machine.
+    pub(crate) fn advance_clock_only(&mut self, ms: u64) {
+        self.now = self.now.after(ms);
+    }
+
     /// Advances the time by `ms`, and runs the state machine at each of its deadlines.
     pub(crate) fn advance_ms(&mut self, ms: u64) {
         let end = self.now.after(ms);
@@ -175,7 +193,7 @@ impl Harness {
 
     /// Returns the writes that a full recomputation would produce. Empty if the server's rows are
     /// up to date.
-    pub(crate) fn recomputed_writes(&self) -> Vec<RowOperation> {
+    pub(crate) fn writes_still_needed(&self) -> Vec<RowOperation> {
         recompute(
             self.server.rows.values().map(|(row, _)| row),
             &self.targets,

@@ -14,21 +14,21 @@ use crate::model::{
 const MAX_ROUTERS: usize = 3;
 
 impl Northbound {
-    /// Computes the path to `destination` from a pod in `gateway`'s network. `pod` holds the pod's
-    /// addresses, or is empty to model an arbitrary pod on this node.
+    /// Computes the path to `destination` from a pod in `gateway`'s network. `pod_ips` may be empty,
+    /// to model an arbitrary pod on this node.
     #[must_use]
-    pub fn path(&self, gateway: &GatewayRouter, pod: &[IpAddr], destination: IpAddr) -> Path {
-        self.follow(gateway, pod, destination, &mut Vec::new())
+    pub fn path(&self, gateway: &GatewayRouter, pod_ips: &[IpAddr], destination: IpAddr) -> Path {
+        self.follow(gateway, pod_ips, destination, &mut Vec::new())
     }
 
     /// Like [`path`](Self::path), but also collects matching next hops that northd ignores into
-    /// `unused`.
+    /// `unused_hops`.
     pub(crate) fn follow(
         &self,
         gateway: &GatewayRouter,
-        pod: &[IpAddr],
+        pod_ips: &[IpAddr],
         destination: IpAddr,
-        unused: &mut Vec<UnusedNextHop>,
+        unused_hops: &mut Vec<UnusedNextHop>,
     ) -> Path {
         let no_route = || Path::NoRoute(Arc::clone(&gateway.name));
         let Some(gateway_router) = self.routes.router(&gateway.name) else {
@@ -37,15 +37,19 @@ impl Northbound {
         let is_external = |port: &RouterPort| port.name == gateway.external_port;
 
         // A packet for a Service's address goes to the Service, unless the router has that address.
-        let has_destination = |port: &RouterPort| port.has_address(destination);
+        let owns_destination_ip = |port: &RouterPort| port.has_address(destination);
         if let Some((_, service)) = self.service(destination, &gateway.network)
-            && !self.routes.ports_of(gateway_router).any(has_destination)
+            && !self
+                .routes
+                .ports_of(gateway_router)
+                .any(owns_destination_ip)
         {
             return Path::Service(Arc::clone(service));
         }
 
         let management_ips = self.management_addresses(&gateway.name);
-        let Some(source) = self.source_address(gateway, gateway_router, pod, destination) else {
+        let Some(source) = self.source_address(gateway, gateway_router, pod_ips, destination)
+        else {
             return no_route();
         };
 
@@ -67,7 +71,7 @@ impl Northbound {
                 source,
                 destination,
             };
-            let forwarding = match self.forward(router, &packet, unused) {
+            let forwarding = match self.forward(router, &packet, unused_hops) {
                 Ok(forwarding) => forwarding,
                 // The packet's path ends at this router.
                 Err(path) => return path,
@@ -118,7 +122,7 @@ impl Northbound {
         &self,
         gateway: &GatewayRouter,
         gateway_router: &Router,
-        pod: &[IpAddr],
+        pod_ips: &[IpAddr],
         destination: IpAddr,
     ) -> Option<IpAddr> {
         // With an egress-gateway bridge, a router has two external ports.
@@ -130,7 +134,8 @@ impl Northbound {
             .filter(|port| !port.name.ends_with(&external_suffix))
             .flat_map(|port| &port.networks)
             .map(|network| network.address);
-        pod.iter()
+        pod_ips
+            .iter()
             .chain(self.management_addresses(&gateway.name))
             .copied()
             .chain(internal_addresses)

@@ -51,7 +51,7 @@ pub(crate) struct UnusedNextHop {
     /// port.
     pub(crate) is_bfd_down: bool,
     /// Whether the same route or policy has another next hop that is used instead.
-    pub(crate) is_replaced: bool,
+    pub(crate) has_alternative: bool,
 }
 
 impl UnusedNextHop {
@@ -61,7 +61,7 @@ impl UnusedNextHop {
         rule: &impl ToString,
         next_hop: IpAddr,
         exit: Exit<'_>,
-        is_replaced: bool,
+        has_alternative: bool,
     ) -> Option<Self> {
         let is_bfd_down = match exit {
             Exit::Used(_) => return None,
@@ -77,7 +77,7 @@ impl UnusedNextHop {
             rule: rule.to_string(),
             next_hop,
             is_bfd_down,
-            is_replaced,
+            has_alternative,
         })
     }
 }
@@ -243,13 +243,13 @@ impl Northbound {
             if best_rank.is_none_or(|best| rank >= best)
                 && let Some(next_hop) = route.next_hop
             {
-                let is_replaced = Some(rank) == best_rank;
+                let has_alternative = Some(rank) == best_rank;
                 unused.extend(UnusedNextHop::new(
                     router,
                     route,
                     next_hop,
                     exit,
-                    is_replaced,
+                    has_alternative,
                 ));
             }
         }

@@ -11,7 +11,7 @@ use crate::{
     fixtures::{BRIDGE_MAC, Network, Node, text, texts},
     model::{
         rows::Table,
-        topology::{BridgeGroup, Incumbents, Topology, build},
+        topology::{BridgeGroup, Incumbents as PreviousSources, Topology, build},
     },
 };
 
@@ -78,11 +78,8 @@ fn default_router_is_source_and_udns_are_followers() {
 fn varied_node() -> Node {
     let mut node = Node::new(&[Network::default_network()]);
     // The first and last of these networks share an OpenFlow port number.
-    for index in 0..6 {
-        node.add_network(&Network::user_defined(
-            &format!("net{index}"),
-            10 + index % 5,
-        ));
+    for (index, ofport) in [10, 11, 12, 13, 14, 10].into_iter().enumerate() {
+        node.add_network(&Network::user_defined(&format!("net{index}"), ofport));
     }
     node.add_secondary_localnet("vlan2003", "breth0", Some(7));
     node.add_secondary_localnet("broken", "breth0", None);
@@ -103,7 +100,7 @@ proptest! {
         for (table, uuid, row) in &rows {
             store.apply(*table, *uuid, Some(row));
         }
-        prop_assert_eq!(build(&store, &Incumbents::new()), varied_node().topology());
+        prop_assert_eq!(build(&store, &PreviousSources::new()), varied_node().topology());
     }
 
     #[test]
@@ -115,7 +112,7 @@ proptest! {
         for (table, uuid, row) in rows.iter().take(cutoff.index(rows.len())) {
             store.apply(*table, *uuid, Some(row));
         }
-        for group in build(&store, &Incumbents::new()).groups {
+        for group in build(&store, &PreviousSources::new()).groups {
             let followers = group.followers.iter().map(|router| router.ofport);
             let ingress = group.ingress_ports().map(|port| port.ofport);
             let all: Vec<_> = followers.chain(ingress).chain([group.source.ofport]).collect();
@@ -184,22 +181,21 @@ fn source_is_stable_until_removed() {
         node.rows()
     };
     let source = |topology: &Topology| topology.groups[0].source.name.to_string();
-    let first = build(&rows_with(&["coral", "delta"]), &Incumbents::new());
+    let first = build(&rows_with(&["coral", "delta"]), &PreviousSources::new());
     assert_eq!(source(&first), "GR_coral_node-1");
-    let after_add = build(
-        &rows_with(&["amber", "coral", "delta"]),
-        &first.incumbents(),
-    );
+    let previous_sources = first.incumbents();
+    let after_add = build(&rows_with(&["amber", "coral", "delta"]), &previous_sources);
     assert_eq!(source(&after_add), "GR_coral_node-1");
-    let after_removal = build(&rows_with(&["amber", "delta"]), &after_add.incumbents());
+    let previous_sources = after_add.incumbents();
+    let after_removal = build(&rows_with(&["amber", "delta"]), &previous_sources);
     assert_eq!(source(&after_removal), "GR_amber_node-1");
 }
 
 #[test]
 fn default_router_replaces_previous_source() {
-    let incumbents = Incumbents::from([("breth0".into(), "GR_blue_node-1".into())]);
+    let previous_sources = PreviousSources::from([("breth0".into(), "GR_blue_node-1".into())]);
     let node = Node::new(&[Network::user_defined("blue", 3), Network::default_network()]);
-    let group = only_group(build(&node.rows(), &incumbents));
+    let group = only_group(build(&node.rows(), &previous_sources));
     assert_eq!(&*group.source.name, "GR_node-1");
 }
 

@@ -118,7 +118,9 @@ fn router_without_usable_patch_port_is_skipped() {
         with_patch_ports(&[]),
         ["GR_blue_node-1: bridge breth0 has no patch port for the localnet port one"]
     );
-    for ofport in [Datum::Set(Vec::new()), number(-1)] {
+    let not_assigned_yet = Datum::Set(Vec::new());
+    let creation_failed = number(-1);
+    for ofport in [not_assigned_yet, creation_failed] {
         assert_eq!(
             with_patch_ports(&[ofport]),
             ["GR_blue_node-1: port patch-one-to-br-int has no OpenFlow number (yet)"]

@@ -18,6 +18,12 @@ fn group(node: &Node) -> BridgeGroup {
     topology.group("breth0").unwrap().clone()
 }
 
+fn add_system_port(node: &mut Node, bridge: &str, name: &str) {
+    let default_type = "";
+    let ofport = number(30);
+    node.add_port(bridge, name, default_type, ofport, &[]);
+}
+
 fn monitored_interfaces(group: &BridgeGroup) -> Vec<&str> {
     group.counted_interfaces().map(|name| &**name).collect()
 }
@@ -37,7 +43,7 @@ fn patch_uplink_is_monitored_on_physical_interfaces() {
         "patch-ex-to-phy to bridge br-phy, interface eth0"
     );
     let mut node = Node::behind_patch_port(&MEMBERS, &[]);
-    node.add_port("br-phy", "vnet0", "", number(30), &[]);
+    add_system_port(&mut node, "br-phy", "vnet0");
     let bonded = group(&node);
     let ingress: Vec<_> = bonded.ingress_ports().map(|port| &*port.name).collect();
     assert_eq!(ingress, ["patch-ex-to-phy"]);
@@ -125,7 +131,7 @@ fn unmonitored_bridge_is_steered_and_reports_reason() {
     assert!(unmonitored_reason(&tunnel).contains("dot1q-tunnel"));
 
     let mut node = Node::behind_patch_port(&["eth0"], &[]);
-    node.add_port("br-phy", "eth1", "", number(30), &[]);
+    add_system_port(&mut node, "br-phy", "eth1");
     assert!(unmonitored_reason(&group(&node)).contains("the uplink of bridge br-phy is not known"));
 
     let mut node = Node::behind_patch_port(&MEMBERS, &[("tag", number(100))]);

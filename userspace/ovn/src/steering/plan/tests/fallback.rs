@@ -23,10 +23,11 @@ const V1_4_FLOW: &str = "priority=12, arp, arp_op=1, arp_tpa=172.18.0.3, actions
 
 /// Returns the behaviour detected for ovnkube-node v1.1, v1.3 and v1.4. Each release also includes
 /// the flows from earlier ones.
-fn managers() -> [ManagerSigns; 3] {
+fn managers() -> [ManagerBehaviours; 3] {
     let flows =
         [V1_1_FLOW, V1_3_FLOW, V1_4_FLOW].map(|flow| format!("cookie={MANAGER_COOKIE}, {flow}\n"));
-    let detect = |flows: &[String]| ManagerSigns::from_flows(&parse_dump(&flows.concat()).unwrap());
+    let detect =
+        |flows: &[String]| ManagerBehaviours::from_flows(&parse_dump(&flows.concat()).unwrap());
     let v1_1 = detect(&flows[..1]);
     let v1_3 = detect(&flows[..2]);
     let v1_4 = detect(&flows);
@@ -60,13 +61,14 @@ fn lease_owns_all_flows_except_fallbacks() {
         let mut flows = [plan.flows.clone(), plan.flows_for_crash(&manager)].concat();
         // Keep only the flows that would outlive the lease.
         flows.retain(|flow| {
-            let owns = ExtraAction::Owns(flow.table, flow.cookie).into();
-            !lease.actions.contains(&owns) && idle_timeout(flow) == 0
+            let delete_with_lease = ExtraAction::OwnsFlows(flow.table, flow.cookie).into();
+            !lease.actions.contains(&delete_with_lease) && idle_timeout(flow) == 0
         });
         assert!(
             flows.iter().all(|flow| flow.cookie == FALLBACK_COOKIE),
             "{flows:#?}"
         );
+        // No fallback is needed if ovnkube-node expects the no-flood flags.
         assert_eq!(flows.is_empty(), manager.uses_no_flood());
     }
 }

@@ -80,7 +80,8 @@ fn diff_is_empty_after_applying_plan() {
         steering_on(),
         Install::Overlay,
     );
-    assert_eq!(diff(&plan.flows, &[]).add.len(), 31);
+    let planned_flow_count = 31;
+    assert_eq!(diff(&plan.flows, &[]).add.len(), planned_flow_count);
     let changes = diff(&plan.flows, &installed(&plan.flows));
     assert_eq!(changes, FlowChanges::default());
 }
@@ -124,7 +125,8 @@ fn disabling_gate_deletes_only_our_flows() {
     on_bridge.extend(crate::openflow::parse_dump(foreign).unwrap());
     let gate_off = plan(&plain_group(), Gates::default(), Install::Overlay);
     let changes = diff(&gate_off.flows, &on_bridge);
-    assert_eq!(changes.delete.len(), 23);
+    let own_flow_count = 23;
+    assert_eq!(changes.delete.len(), own_flow_count);
     assert!(changes.delete.iter().all(|flow| flow.cookie == COOKIE));
     assert_eq!(changes.add, []);
 }
@@ -211,7 +213,7 @@ fn install_mode_parses_from_exact_name() {
 }
 
 /// Parses flows, one per line, as `ovs-ofctl dump-flows` prints them.
-fn dump(lines: &[&str]) -> Vec<InstalledFlow> {
+fn parse_flow_lines(lines: &[&str]) -> Vec<InstalledFlow> {
     crate::openflow::parse_dump(&lines.join("\n")).unwrap()
 }
 
@@ -220,8 +222,11 @@ fn manager_is_detected_from_ovn_kubernetes_cookies() {
     let ours = format!("cookie={COOKIE}, priority=13, arp, actions=NORMAL");
     let service = "cookie=0x9f2c61d7a3e0b845, priority=110, tcp, actions=output:2";
     let catch_all = "priority=0, actions=NORMAL";
-    assert_eq!(manager_flows(&dump(&[&ours, service, catch_all])), None);
-    let managed = manager_flows(&dump(&[
+    assert_eq!(
+        manager_flows(&parse_flow_lines(&[&ours, service, catch_all])),
+        None
+    );
+    let managed = manager_flows(&parse_flow_lines(&[
         &ours,
         "cookie=0x304, priority=700, in_port=2, icmp, actions=drop",
         "cookie=0xdeff105, priority=10, in_port=2, actions=NORMAL",
@@ -241,7 +246,7 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
     let mut on_bridge = installed(&planned.flows);
     let fan_out =
         "cookie=0xdeff105, priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,NORMAL";
-    on_bridge.extend(dump(&[fan_out, "priority=0, actions=NORMAL"]));
+    on_bridge.extend(parse_flow_lines(&[fan_out, "priority=0, actions=NORMAL"]));
     assert_eq!(
         conflicting_flows(&planned, &on_bridge),
         Vec::<String>::new()
@@ -262,10 +267,13 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
 #[test]
 fn equivalent_foreign_catch_all_is_accepted() {
     let planned = plan(&plain_group(), steering_on(), Install::Complete);
-    let changes = diff(&planned.flows, &dump(&["priority=0, actions=NORMAL"]));
+    let changes = diff(
+        &planned.flows,
+        &parse_flow_lines(&["priority=0, actions=NORMAL"]),
+    );
     assert_eq!(changes.add.len(), planned.flows.len() - 1);
     assert_eq!(changes.foreign.len(), 0);
-    let drop_all = dump(&["priority=0, actions=drop"]);
+    let drop_all = parse_flow_lines(&["priority=0, actions=drop"]);
     assert_eq!(diff(&planned.flows, &drop_all).foreign.len(), 1);
     assert_eq!(conflicting_flows(&planned, &drop_all).len(), 1);
 }

@@ -143,6 +143,7 @@ fn is_allowed_non_output_action(action: &Action, flow: &Flow) -> bool {
         // A frame that is sent to the agent must also be forwarded, unless the flow requires a
         // lease. A lease is a short-lived flow that shows that the agent is running.
         Action::Controller { .. } => {
+            // Adding the lease condition changes nothing if the match already has it.
             let requires_lease = flow.matches == Lease::match_while_held(flow.matches.clone());
             flow.actions.contains(&Action::Normal) || requires_lease
         }

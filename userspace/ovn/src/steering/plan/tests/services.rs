@@ -32,7 +32,7 @@ fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
         .map(|mut flow| {
             assert_eq!(flow.cookie, COOKIE);
             let packet_in = flow.actions.remove(0);
-            assert!(is_for_followers(&packet_in));
+            assert!(is_neighsteer_extension(&packet_in));
             format!(
                 "{}, {}: {}",
                 flow.priority,

@@ -55,7 +55,7 @@ const OKEP_FLOWS: [(u16, &str, &str); 6] = [
 
 /// Table 0 flows that neighsteer adds to the OKEP to trigger packet-ins for broadcast replies and
 /// announcements.
-const SHADOW_FLOWS: [(u16, &str, &str); 2] = [
+const BROADCAST_PACKET_IN_FLOWS: [(u16, &str, &str); 2] = [
     (
         13,
         "in_port=<ext-ingress>, dl_dst=ff:ff:ff:ff:ff:ff, arp",
@@ -127,7 +127,7 @@ fn gate_on_flows_match_okep_plus_resolver_flows() {
     let patches = || std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
     let ingress = [UPLINK, 7, 8];
     let mut expected = BTreeSet::new();
-    for (priority, matches, actions) in OKEP_FLOWS.into_iter().chain(SHADOW_FLOWS) {
+    for (priority, matches, actions) in OKEP_FLOWS.into_iter().chain(BROADCAST_PACKET_IN_FLOWS) {
         let comma = if matches.is_empty() { "" } else { ", " };
         let template = format!("priority={priority}, table=0{comma}{matches}, actions={actions}");
         let ports: Vec<u16> = if matches.contains("<ext-ingress>") {

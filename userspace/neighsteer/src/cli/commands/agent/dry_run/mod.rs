@@ -111,7 +111,8 @@ async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     config.nodes.check()?;
     let model = live::model(&config.connection).await?;
     let switch = config.switch();
-    agent::steering::reconcile::ensure_unmanaged(&model, config, &switch).await?;
+    agent::steering::reconcile::reject_complete_flows_on_managed_bridges(&model, config, &switch)
+        .await?;
     Ok(Some(model))
 }
 
@@ -126,7 +127,8 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
     model.rebuild();
     model.check_bridges()?;
     let switch = config.switch();
-    agent::steering::reconcile::ensure_unmanaged(&model, config, &switch).await?;
+    agent::steering::reconcile::reject_complete_flows_on_managed_bridges(&model, config, &switch)
+        .await?;
     let paused = state.paused();
     let desired = if paused {
         model.unsteered()
@@ -159,7 +161,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
 
     // The shared lookup (flows that let followers use the source router's MAC bindings), and static
     // bindings for node IPs.
-    let steering = config.gates.steering() && !paused;
+    let is_steering = config.gates.steering() && !paused;
     let integration = integration_bridge(model.rows());
     if let Some(changes) = report
         .bridges
@@ -170,10 +172,10 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
             .topology()
             .groups
             .iter()
-            .filter(|group| steering && !steered_by_others.contains(&group.bridge));
+            .filter(|group| is_steering && !steered_by_others.contains(&group.bridge));
         shared_lookup::add_changes(config, &model, steered, changes).await?;
     }
-    report.nodes = nodes::plan(config, &model, &state, steering, &steered_by_others).await?;
+    report.nodes = nodes::plan(config, &model, &state, is_steering, &steered_by_others).await?;
 
     // eBPF attachments and mirrored rows for each group.
     for group in &model.topology().groups {
@@ -185,13 +187,15 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
                 .attach
                 .extend(to_strings(interfaces.chain(&group.other_ports)));
         }
-        if !steering || steered_by_others.contains(&group.bridge) {
+        if !is_steering || steered_by_others.contains(&group.bridge) {
             continue;
         }
 
         let nodes = report.nodes.as_ref();
         let node_ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
-        let not_mirrored = &config.node_addresses | &node_ips.unwrap_or_default();
+        let excluded_by_config = &config.node_addresses;
+        let mut not_mirrored = node_ips.unwrap_or_default();
+        not_mirrored.extend(excluded_by_config);
         let members = GroupMembers::for_group(group, Arc::new(not_mirrored));
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
         let mode = Some(planned_mirror_mode(config, &model));
@@ -365,7 +369,7 @@ fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<(
         writeln!(
             output,
             "{name}: the flows with {lease_cookie} are the lease; they get an idle timeout, \
-             and the flows that they own expire with them"
+             and if they expire, Open vSwitch also deletes the steering flows"
         )?;
     }
     if let Some(mode) = &bridge.mirror {
@@ -387,7 +391,8 @@ fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<(
 mod tests {
     use super::*;
     use crate::{
-        fixtures::everywhere, mirror::Member, ovsdb::Uuid, time::Millis, topology::AgeThreshold,
+        fixtures::everywhere as all_addresses, mirror::Member, ovsdb::Uuid, time::Millis,
+        topology::AgeThreshold,
     };
 
     #[test]
@@ -400,7 +405,7 @@ mod tests {
         let members = GroupMembers {
             source: Some(member("rtoe-GR_node", 1)),
             followers: vec![member("rtoe-GR_blue", 2), member("rtoe-GR_green", 3)],
-            on_link: everywhere(),
+            on_link: all_addresses(),
             ..GroupMembers::default()
         };
         let now = Now {

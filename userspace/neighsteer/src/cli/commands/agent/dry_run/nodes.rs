@@ -10,11 +10,11 @@ use super::rows::RowChanges;
 use crate::{
     agent::{
         Config, NodeMode,
-        bindings::static_rows::survey::{Survey, gates},
+        bindings::static_rows::survey::{Survey, read_ovnkube_steering_gates},
         model::Model,
         state::StateFile,
     },
-    cli::{client::node_objects::inventory, commands::status::nodes::describe_strategy},
+    cli::{client::node_objects::read_inventory, commands::status::nodes::describe_strategy},
     statics::{
         Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, conflicting_rows,
         northd_version, recompute, rows_wanted, strategy, targets, wanted,
@@ -69,24 +69,23 @@ pub(super) async fn plan(
     let masquerade = &config.nodes.settings.masquerade;
 
     // Read the existing rows, and find the router ports whose rows we may change (the *targets*).
-    let feature_gates = gates(connection, model).await;
-    let legacy_ports = state.static_ports();
-    let survey = Survey::read(
+    let feature_gates = read_ovnkube_steering_gates(connection, model).await;
+    let ports_from_earlier_release = state.static_ports();
+    let existing = Survey::read(
         connection,
         model.local_routers(),
         feature_gates,
-        &legacy_ports,
+        &ports_from_earlier_release,
         masquerade,
     )
     .await?;
-    let ports = survey.ports();
+    let ports = existing.ports();
     let mut targets = targets(model.local_routers(), topology_rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
         let is_steered_by_others = bridge.is_some_and(|bridge| steered_by_others.contains(bridge));
         if config.nodes.keep_rows || is_steered_by_others {
-            // Pausing a port keeps its rows as they are, unless they must be deleted at once.
-            target.pause_unless_urgent();
+            target.keep_rows_unless_removal_is_urgent();
         }
     }
 
@@ -112,10 +111,11 @@ pub(super) async fn plan(
     };
 
     // With a node source, work out the desired bindings and whether they should be static.
+    // Unless they should, our existing rows are deleted.
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
         // The node source has already logged the warnings.
-        let (inventory, _) = inventory(source).await?;
+        let (inventory, _) = read_inventory(source).await?;
         let own_node = OwnNode {
             name: model.node_name(config.nodes.name.as_deref()),
             masquerade,
@@ -153,9 +153,9 @@ pub(super) async fn plan(
 
     // Compare with the existing rows, and warn about conflicts with other programs' rows.
     let wanted = planned.wanted.as_ref();
-    let operations = recompute(&survey.rows, &targets, wanted, mode, masquerade);
+    let operations = recompute(&existing.rows, &targets, wanted, mode, masquerade);
     planned.changes.static_rows.all = operations;
-    let conflicts = conflicting_rows(&survey.rows, &targets, wanted, mode);
+    let conflicts = conflicting_rows(&existing.rows, &targets, wanted, mode);
     planned.add_warnings(conflicts.iter());
     Ok(Some(planned))
 }
@@ -196,7 +196,7 @@ fn describe_operation(row: &RowOperation) -> Option<String> {
     let binding = format!("static binding {} of {}", row.ip, row.port);
     Some(match (row.write, row.reason) {
         (RowWrite::Delete { .. }, _) => format!("delete {binding}"),
-        // A row from an earlier release only gains our ownership mark.
+        // A row from an earlier release is rewritten only to mark it as ours.
         (_, Reason::Unmarked) => format!("mark {binding}"),
         (RowWrite::Insert { mac }, Reason::Missing) => format!("insert {binding} at {mac}"),
         (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {

@@ -8,7 +8,10 @@ use neighsteer_ovn::shared_lookup;
 
 use super::{BridgeChanges, to_strings};
 use crate::{
-    agent::{Config, bindings::shared_lookup::installed::FlowsAndMeters, chain, model::Model},
+    agent::{
+        Config, bindings::shared_lookup::installed::FlowsAndMeters, format_error_chain,
+        model::Model,
+    },
     topology::BridgeGroup,
 };
 
@@ -34,7 +37,7 @@ pub(super) async fn add_changes(
         match FlowsAndMeters::planned(&switch, &changes.bridge, &groups).await {
             Ok(parts) => planned = parts,
             Err(error) => {
-                tracing::warn!(error = %chain(&error), "the shared lookup would be unavailable")
+                tracing::warn!(error = %format_error_chain(&error), "the shared lookup would be unavailable")
             }
         }
     }

@@ -158,8 +158,8 @@ impl Watch {
                 // When the routers change, the bridge's own record already covers the follower
                 // counts and, for a new bridge, its initial neighbours.
                 let is_count_change = matches!(event, Event::Refreshed | Event::Followers);
-                let fits_bridge_record = is_count_change || is_new_bridge;
-                if routers_changed_at.is_some() && fits_bridge_record {
+                let is_covered_by_bridge_record = is_count_change || is_new_bridge;
+                if routers_changed_at.is_some() && is_covered_by_bridge_record {
                     continue;
                 }
                 let changed_at =

@@ -1,4 +1,7 @@
 //! Defines the records that `neighsteer bindings --watch` emits, and formats them as JSON or text.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its `MAC_Binding`
+//! rows are mirrored to the other routers, the *followers*.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -66,7 +69,7 @@ pub(super) enum Subject {
         source: Option<Arc<str>>,
         /// The number of bindings on the source.
         bindings: usize,
-        /// Always 0. Earlier releases pinned node IPs in southbound rows.
+        /// Obsolete and always 0. Kept so that the JSON output stays compatible.
         pinned: usize,
         follower_count: usize,
         /// Follower row counts by state, summed over all neighbours.
@@ -118,14 +121,15 @@ impl fmt::Display for Record {
                 ..
             } => write!(
                 f,
-                "bindings of {source}: {bindings}, followers: {follower_count}, their rows: {}",
+                "source: {source}, bindings: {bindings}, followers: {follower_count}, \
+                 follower rows: {}",
                 table::format_counts(*rows)
             ),
             Subject::Neighbour {
                 ip,
                 mac,
                 former_mac,
-                node,
+                node: is_node_ip,
                 followers,
                 ..
             } => {
@@ -143,12 +147,15 @@ impl fmt::Display for Record {
                 let total = followers.total;
                 match followers.remaining_rows {
                     Some(remaining_rows) => {
-                        write!(f, "; {remaining_rows} of {total} followers keep a row")
+                        write!(
+                            f,
+                            "; {remaining_rows} of {total} followers still have a row"
+                        )
                     }
-                    None if *node => f.write_str("; a node's address, not mirrored"),
+                    None if *is_node_ip => f.write_str("; a node's address, not mirrored"),
                     None => write!(
                         f,
-                        "; of {total} followers {}",
+                        "; followers: {total}, rows: {}",
                         table::format_counts(followers.rows)
                     ),
                 }

@@ -5,7 +5,7 @@
 //! "wrong" if it has another MAC.
 
 use super::*;
-use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
+use crate::{fixtures::everywhere as all_addresses_on_link, time::Millis, topology::AgeThreshold};
 
 const WALL_MS: i64 = 1_700_000_000_000;
 const MAC: &str = "02:42:ac:12:00:01";
@@ -50,7 +50,7 @@ fn group(source: Router, followers: &[Router]) -> GroupMembers {
     GroupMembers {
         source: Some(member(source)),
         followers: followers.iter().copied().map(member).collect(),
-        on_link: everywhere(),
+        on_link: all_addresses_on_link(),
         node_ips: Arc::new(["172.18.0.4".parse().unwrap()].into()),
         ..GroupMembers::default()
     }
@@ -170,8 +170,8 @@ fn startup_prints_one_summary_per_bridge() {
     harness.set_groups_at(&groups, 0);
     let lines = harness.lines_at(0).join("\n");
     insta::assert_snapshot!(lines, @"
-    2023-11-14T22:13:20.000Z breth0 bindings of rtoe-GR_node: 2, followers: 2, their rows: 2 right, 2 missing
-    2023-11-14T22:13:20.000Z breth1 bindings of rtoe-GR_up_node: 0, followers: 0, their rows: 0 right
+    2023-11-14T22:13:20.000Z breth0 source: rtoe-GR_node, bindings: 2, followers: 2, follower rows: 2 right, 2 missing
+    2023-11-14T22:13:20.000Z breth1 source: rtoe-GR_up_node, bindings: 0, followers: 0, follower rows: 0 right
     2023-11-14T22:13:20.000Z breth2 has no source with a datapath yet
     ");
 }
@@ -184,7 +184,7 @@ fn batched_changes_print_one_line_with_earliest_time() {
         harness.upsert_at(row, at_ms);
     }
     let lines = harness.lines_at(100).join("\n");
-    insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 2 followers 2 right");
+    insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; followers: 2, rows: 2 right");
 }
 
 #[test]
@@ -193,13 +193,13 @@ fn late_follower_rows_get_separate_line() {
     harness.upsert_at(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
     assert_eq!(
         harness.line_at(100),
-        "breth0 fe80::1 02:42:ac:12:00:01 learnt; of 2 followers 0 right, 2 missing"
+        "breth0 fe80::1 02:42:ac:12:00:01 learnt; followers: 2, rows: 0 right, 2 missing"
     );
     harness.upsert_at(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
     harness.upsert_at(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
     assert_eq!(
         harness.line_at(200),
-        "breth0 fe80::1 02:42:ac:12:00:01 followers changed; of 2 followers 2 right"
+        "breth0 fe80::1 02:42:ac:12:00:01 followers changed; followers: 2, rows: 2 right"
     );
 }
 
@@ -210,7 +210,7 @@ fn mac_change_reports_old_and_new_mac() {
     harness.upsert_at(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
     assert_eq!(
         harness.line_at(100),
-        "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; of 2 followers 1 right, 1 wrong"
+        "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; followers: 2, rows: 1 right, 1 wrong"
     );
 }
 
@@ -222,7 +222,7 @@ fn refresh_is_reported_only_when_follower_state_changes() {
     harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
     assert_eq!(
         harness.line_at(200_100),
-        "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 0 right, 2 stale"
+        "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; followers: 2, rows: 0 right, 2 stale"
     );
     harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
     for follower in [BLUE, GREEN] {
@@ -230,7 +230,7 @@ fn refresh_is_reported_only_when_follower_state_changes() {
     }
     assert_eq!(
         harness.line_at(201_100),
-        "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 2 right"
+        "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; followers: 2, rows: 2 right"
     );
 }
 
@@ -241,7 +241,7 @@ fn removed_neighbour_reports_remaining_follower_rows() {
     harness.delete_at(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
     assert_eq!(
         harness.line_at(100),
-        "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers keep a row"
+        "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers still have a row"
     );
     harness.delete_at(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
     assert_eq!(harness.lines_at(300), Vec::<String>::new());
@@ -281,16 +281,12 @@ fn node_address_is_reported_as_not_mirrored() {
 #[test]
 fn invalid_and_unrelated_rows_are_ignored() {
     let mut harness = Harness::start(&[]);
+    let source_with_wrong_datapath = Router {
+        datapath: 99,
+        ..SOURCE
+    };
     harness.upsert_at(
-        row(
-            Router {
-                port: "rtoe-GR_node",
-                datapath: 99,
-            },
-            "172.18.0.1",
-            MAC,
-            WALL_MS,
-        ),
+        row(source_with_wrong_datapath, "172.18.0.1", MAC, WALL_MS),
         5,
     );
     harness.upsert_at(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
@@ -319,12 +315,12 @@ fn new_follower_prints_one_bridge_summary() {
     harness.set_groups_at(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
     assert_eq!(
         harness.line_at(100),
-        "breth0 bindings of rtoe-GR_node: 1, followers: 3, their rows: 2 right, 1 missing"
+        "breth0 source: rtoe-GR_node, bindings: 1, followers: 3, follower rows: 2 right, 1 missing"
     );
     harness.upsert_at(row(red, "172.18.0.1", MAC, WALL_MS), 105);
     assert_eq!(
         harness.line_at(200),
-        "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; of 3 followers 3 right"
+        "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; followers: 3, rows: 3 right"
     );
     // Setting the same group again prints nothing.
     harness.set_groups_at(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
@@ -340,9 +336,9 @@ fn source_change_reports_added_and_removed_neighbours() {
     harness.set_groups_at(&[("breth0", group(BLUE, &[GREEN]))], 5);
     let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"
-    2023-11-14T22:13:20.005Z breth0 bindings of rtoe-GR_blue_node: 2, followers: 1, their rows: 1 right, 1 missing
-    2023-11-14T22:13:20.005Z breth0 172.18.0.2 02:42:ac:12:00:01 gone; 0 of 1 followers keep a row
-    2023-11-14T22:13:20.005Z breth0 172.18.0.3 02:42:ac:12:00:01 learnt; of 1 followers 0 right, 1 missing
+    2023-11-14T22:13:20.005Z breth0 source: rtoe-GR_blue_node, bindings: 2, followers: 1, follower rows: 1 right, 1 missing
+    2023-11-14T22:13:20.005Z breth0 172.18.0.2 02:42:ac:12:00:01 gone; 0 of 1 followers still have a row
+    2023-11-14T22:13:20.005Z breth0 172.18.0.3 02:42:ac:12:00:01 learnt; followers: 1, rows: 0 right, 1 missing
     ");
 }
 

@@ -9,6 +9,7 @@ use crate::mirroring::mirror::ClockState;
 
 /// How old a correct row must be before it is refreshed: half of the 300 s age threshold.
 const COOLDOWN_MS: u64 = 150_000;
+const REQUESTING_FOLLOWERS: Recipients = Recipients::Askers;
 
 #[test]
 fn refresh_during_cooldown_is_deferred() {
@@ -51,19 +52,20 @@ fn source_refresh_fills_missing_follower_rows() {
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.commit_all();
 
-    // The first deletion is undone automatically. The second is only undone once the source's row
-    // is refreshed.
-    for expected in [Reason::PutBack, Reason::Fill] {
-        harness.advance_ms(1_000);
-        harness.delete("b", "192.0.2.1");
-        if expected == Reason::Fill {
-            harness.advance_ms(10_000);
-            assert_eq!(harness.commit_all(), []);
-            harness.learn("src", "192.0.2.1", MAC_A);
-        }
-        harness.advance_ms(200);
-        assert_eq!(harness.commit_all(), [(expected, 1)]);
-    }
+    // The first deletion is undone automatically.
+    harness.advance_ms(1_000);
+    harness.delete("b", "192.0.2.1");
+    harness.advance_ms(REINSERT_WAIT_MS);
+    assert_eq!(harness.commit_all(), [(Reason::PutBack, 1)]);
+
+    // The second is only undone once the source's row is refreshed.
+    harness.advance_ms(1_000);
+    harness.delete("b", "192.0.2.1");
+    harness.advance_ms(10_000);
+    assert_eq!(harness.commit_all(), []);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.advance_ms(REINSERT_WAIT_MS);
+    assert_eq!(harness.commit_all(), [(Reason::Fill, 1)]);
 }
 
 #[test]
@@ -110,9 +112,9 @@ fn deleting_all_rows_frees_neighbour_state() {
     harness.commit_all();
     harness.delete("a", "192.0.2.1");
     harness.delete("b", "192.0.2.1");
-    assert_eq!(harness.mirror.repair_holds.len(), 2);
+    assert_eq!(harness.mirror.repair_delays.len(), 2);
     harness.delete("src", "192.0.2.1");
-    assert_eq!(harness.mirror.repair_holds.len(), 0);
+    assert_eq!(harness.mirror.repair_delays.len(), 0);
     assert_eq!(harness.mirror.table.ips().count(), 0);
 }
 
@@ -209,7 +211,7 @@ fn source_row_without_timestamp_is_mirrored() {
 #[test]
 fn follower_traffic_keeps_source_row_alive() {
     let mut harness = Harness::synced(GroupMembers {
-        recipients: Recipients::Askers,
+        recipients: REQUESTING_FOLLOWERS,
         ..members("src", &["a", "b"])
     });
     for port in ["src", "a", "b"] {
@@ -249,7 +251,7 @@ fn unused_rows_do_not_keep_each_other_alive() {
 #[test]
 fn in_flight_source_refresh_is_not_duplicated() {
     let mut harness = Harness::synced(GroupMembers {
-        recipients: Recipients::Askers,
+        recipients: REQUESTING_FOLLOWERS,
         ..members("src", &["a", "b"])
     });
     for port in ["src", "a", "b"] {
@@ -269,7 +271,7 @@ fn in_flight_source_refresh_is_not_duplicated() {
 #[test]
 fn source_refreshes_respect_transaction_size() {
     let mut harness = Harness::synced(GroupMembers {
-        recipients: Recipients::Askers,
+        recipients: REQUESTING_FOLLOWERS,
         ..members("src", &["a"])
     });
     let ips: Vec<String> = (0..1_200)

@@ -20,8 +20,13 @@ fn groups(bridges: &[&[&str]]) -> BTreeMap<Arc<str>, GroupMembers> {
     bridges.iter().map(group).collect()
 }
 
+/// Starts collecting rows for the groups, without applying the groups yet.
+fn prepare_for_groups(set: &mut MirrorSet, bridges: &[&[&str]]) {
+    set.announce_groups(&groups(bridges));
+}
+
 /// Applies the groups and completes the initial sync, so that the mirrors may write.
-fn regroup(set: &mut MirrorSet, bridges: &[&[&str]]) {
+fn set_groups_and_sync(set: &mut MirrorSet, bridges: &[&[&str]]) {
     set.set_groups(&groups(bridges), NOW);
     for mirror in set.mirrors.values_mut() {
         mirror.on_synced(NOW);
@@ -78,7 +83,7 @@ fn each_bridge_stores_only_its_own_rows() {
         .collect();
     let bridges: Vec<_> = names.iter().map(|names| &names[..]).collect();
     let mut set = MirrorSet::default();
-    set.announce_groups(&groups(&bridges));
+    prepare_for_groups(&mut set, &bridges);
     let ports = names
         .iter()
         .flat_map(|[_bridge, source, follower]| [source, follower]);
@@ -86,7 +91,7 @@ fn each_bridge_stores_only_its_own_rows() {
         set.upsert(&row(row_id, port, "192.0.2.1", MAC_A), NOW);
     }
     assert_eq!(row_counts(&set), [2; 10]);
-    regroup(&mut set, &bridges);
+    set_groups_and_sync(&mut set, &bridges);
     assert_eq!(row_counts(&set), [2; 10]);
     assert_eq!(take_writes(&mut set), []);
     // Row 20 belongs to the last bridge's follower.
@@ -101,10 +106,10 @@ fn late_router_picks_up_current_rows() {
     set.upsert(&row(2, "b", "FD00::1", MAC_B), NOW);
     set.upsert(&row(3, "c", "FD00::1", MAC_A), NOW);
     let bridges: [&[&str]; 1] = [&["br", "a", "b", "c"]];
-    set.announce_groups(&groups(&bridges));
+    prepare_for_groups(&mut set, &bridges);
     set.upsert(&row(2, "b", "FD00::1", MAC_A), NOW);
     set.remove(uuid(3), NOW);
-    regroup(&mut set, &bridges);
+    set_groups_and_sync(&mut set, &bridges);
     let insert = RowWrite::Insert {
         datapath: datapath("c"),
         ip: "FD00::1".into(),
@@ -123,15 +128,15 @@ fn rows_follow_router_to_another_bridge() {
     let no_bridges: &[&[&str]] = &[];
     for between in [before.as_slice(), only_br2, no_bridges] {
         let mut set = MirrorSet::default();
-        regroup(&mut set, &before);
+        set_groups_and_sync(&mut set, &before);
         set.upsert(&row(1, "c", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(2, "a", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(3, "b", "192.0.2.1", MAC_B), NOW);
-        set.announce_groups(&groups(&after));
+        prepare_for_groups(&mut set, &after);
         assert_eq!(row_counts(&set), [2, 1]);
         assert_eq!(take_writes(&mut set), []);
-        regroup(&mut set, between);
-        regroup(&mut set, &after);
+        set_groups_and_sync(&mut set, between);
+        set_groups_and_sync(&mut set, &after);
         assert_eq!(row_counts(&set), [1, 2]);
         assert_eq!(take_writes(&mut set), [correction("c", 1, MAC_B)]);
     }
@@ -140,7 +145,7 @@ fn rows_follow_router_to_another_bridge() {
 #[test]
 fn row_moves_to_other_mirror_when_port_changes() {
     let mut set = MirrorSet::default();
-    regroup(&mut set, &[&["br1", "a"], &["br2", "b"]]);
+    set_groups_and_sync(&mut set, &[&["br1", "a"], &["br2", "b"]]);
     for (port, expected) in [("a", [1, 0]), ("b", [0, 1]), ("c", [0, 0])] {
         set.upsert(&row(1, port, "192.0.2.1", MAC_A), NOW);
         assert_eq!(row_counts(&set), expected);

@@ -1,5 +1,6 @@
 //! Tests how the mirror reacts when an ARP or NDP frame claims a new MAC for a neighbour, including
-//! when it probes the old MAC first.
+//! when it probes the old MAC first. It does so after a *stray* frame: one that would not change any
+//! follower's row without steering.
 
 use super::*;
 
@@ -22,7 +23,7 @@ impl Harness {
             .on_probe_result(IP.parse().unwrap(), mac, is_reachable, self.now);
     }
 
-    /// Returns the MACs in the rows of the source and both followers.
+    /// Returns the MACs in the rows of the source and its followers, "one" and "two".
     fn macs(&self) -> [Option<Mac>; 3] {
         ["source", "one", "two"].map(|port| self.row(port, IP)?.mac)
     }
@@ -49,14 +50,14 @@ fn claim_updates_all_rows_without_waiting_for_source() {
 fn claim_never_inserts_rows_or_leaks_state() {
     let mut harness = Harness::synced(members("source", &["one", "two"]));
     harness.claim(MAC_B);
-    assert!(harness.mirror.macs.claimed().next().is_none());
+    assert!(harness.mirror.macs.tracked_neighbours().next().is_none());
     harness.learn("two", IP, MAC_A);
     harness.claim(MAC_B);
     harness.commit_all();
     assert_eq!(harness.macs(), [None, None, Some(MAC_B)]);
     harness.advance_ms(60_000);
     assert_eq!(harness.commit_all(), []);
-    assert!(harness.mirror.macs.claimed().next().is_none());
+    assert!(harness.mirror.macs.tracked_neighbours().next().is_none());
 }
 
 #[test]
@@ -146,10 +147,10 @@ fn after_stray_frame(frame: Stray) -> Harness {
     harness.learn("source", IP, MAC_A);
     harness.learn("one", IP, MAC_A);
     harness.learn("two", IP, MAC_A);
-    let no_used_pairs = [];
+    let no_neighbours_in_use = [];
     harness
         .mirror
-        .set_shared_lookup(Some(&no_used_pairs), harness.now);
+        .set_shared_lookup(Some(&no_neighbours_in_use), harness.now);
     harness.send_event(MacEvent::Stray(MAC_B, frame));
     assert_eq!(harness.mirror.take_probes(harness.now), [(ip, MAC_A)]);
     harness
@@ -249,7 +250,7 @@ fn probe_reply_from_old_owner_does_not_undo_announcement() {
 
 #[test]
 fn source_keeps_mac_it_would_learn_without_steering() {
-    for frame in [Stray::ForSource, Stray::NsForOtherHost] {
+    for frame in [Stray::LearntBySource, Stray::NsForOtherHost] {
         let mut harness = after_stray_frame(frame);
         harness.learn("source", IP, MAC_B);
         harness.send_event(MacEvent::Reply(MAC_A));
@@ -267,7 +268,11 @@ fn source_keeps_mac_it_would_learn_without_steering() {
         harness.fail_probe(MAC_A);
         harness.commit_all();
         assert_eq!(harness.macs(), [Some(MAC_B); 3]);
-        assert_eq!(harness.mirror.kept_macs().count(), 0);
+        assert_eq!(
+            harness.mirror.kept_macs().count(),
+            0,
+            "the shared lookup should no longer override any MAC"
+        );
     }
 }
 

@@ -102,6 +102,8 @@ fn row_from_previous_router_is_skipped_until_deleted() {
     harness.mirror.upsert(&row, harness.now);
     harness.learn("src", "192.0.2.1", MAC_A);
     assert_eq!(harness.commit_all(), []);
+
+    // Once the old router's row is deleted, the mirror inserts one for the current router.
     harness.rows.remove(0);
     harness.mirror.remove(id, harness.now);
     harness.advance_ms(REINSERT_WAIT_MS);

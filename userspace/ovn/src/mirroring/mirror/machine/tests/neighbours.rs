@@ -67,9 +67,9 @@ fn multicast_mac_is_mirrored() {
 
 #[test]
 fn rows_are_corrected_even_beyond_neighbour_limit() {
-    let mut harness = with_flood();
+    let mut harness = flooded_harness();
     harness.learn("f7", "10.0.9.10", MAC_A);
-    assert!(harness.mirror.is_not_admitted("10.0.9.10".parse().unwrap()));
+    assert!(harness.mirror.is_left_out("10.0.9.10".parse().unwrap()));
     let mut transactions = 0;
     while harness.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
         let batch = harness.take_batch().unwrap();
@@ -102,14 +102,13 @@ fn adding_network_mirrors_its_neighbours() {
     let mut harness = Harness::synced(group_with_subnets(&["a"]));
     harness.learn("src", "10.0.0.1", MAC_A);
     assert_eq!(harness.commit_all(), []);
-    harness
-        .mirror
-        .set_group(members("src", &["a"]), harness.now);
+    let group_on_all_subnets = members("src", &["a"]);
+    harness.mirror.set_group(group_on_all_subnets, harness.now);
     assert_eq!(harness.commit_all(), [(Reason::Fill, 1)]);
 }
 
 /// Creates 500 followers and a source that has learnt 15,000 bogus neighbours.
-fn with_flood() -> Harness {
+fn flooded_harness() -> Harness {
     let mut group = group_with_followers(500);
     group.on_link = Arc::new(OnLink::new(
         ["0.0.0.0/0".parse().unwrap()],
@@ -136,13 +135,12 @@ fn with_flood() -> Harness {
 
 #[test]
 fn queue_is_bounded_during_neighbour_flood() {
-    let harness = with_flood();
+    let harness = flooded_harness();
     let status = harness.mirror.status(harness.now);
-    let neighbour_limit = status.most_neighbours;
-    assert_eq!(neighbour_limit, 500);
+    assert_eq!(status.neighbour_limit(), 500);
 
-    // A quarter of the limit is reserved for other hosts. That leaves 375 slots, one of which was
-    // taken before the flood.
+    // A quarter of the limit is reserved for MACs with few addresses. That leaves 375 slots, one of
+    // which was taken before the flood.
     assert_eq!(status.queued.urgent, 374);
     let not_admitted = status.left_out;
     assert_eq!(not_admitted, 15_000 - 374);
@@ -150,14 +148,15 @@ fn queue_is_bounded_during_neighbour_flood() {
 
 #[test]
 fn flood_does_not_delay_other_hosts_or_next_hops() {
-    let mut harness = with_flood();
+    let mut harness = flooded_harness();
     let in_flight = [harness.take_batch().unwrap(), harness.take_batch().unwrap()];
     harness.learn("src", "192.0.2.2", MAC_A);
     harness.learn("src", NEXT_HOP, MAC_B);
     for batch in &in_flight {
         harness.commit(batch);
     }
-    // The newest neighbours receive half of the writes, i.e. 1,000 of these 2,000 rows.
+    // The newest neighbours get half of all writes, so 50 transactions are enough to copy these
+    // two to all 500 followers.
     for _ in 0..50 {
         let batch = harness.take_batch().unwrap();
         harness.commit(&batch);
@@ -169,10 +168,10 @@ fn flood_does_not_delay_other_hosts_or_next_hops() {
 
 #[test]
 fn waiting_neighbours_are_admitted_when_others_expire() {
-    let mut group = members("src", &["a"]);
-    group.on_link = everywhere();
+    let group = members("src", &["a"]);
     let mut harness = Harness::new(group);
-    harness.mirror.settings.neighbours = Some(4);
+    let neighbour_limit = 4;
+    harness.mirror.settings.neighbours = Some(neighbour_limit);
     let group = members("src", &["a", "b"]);
     harness.mirror.set_group(group, harness.now);
     harness.mirror.on_synced(harness.now);
@@ -220,7 +219,8 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
     harness.commit_all();
     let written = flap_mac(&mut harness, "192.0.2.1", 6_001);
     assert!((4..=20).contains(&written), "{written}");
-    let flapping = harness.mirror.status(harness.now).moving;
+    let status = harness.mirror.status(harness.now);
+    let flapping = status.flapping_neighbours();
     let [FlappingNeighbour { macs, moves, .. }] = flapping[..] else {
         panic!("{flapping:?}");
     };
@@ -229,7 +229,7 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
     harness.advance_ms(60_000);
     harness.commit_all();
     harness.assert_mirrored("192.0.2.1", "src", &["a"]);
-    assert_eq!(harness.mirror.status(harness.now).moving, []);
+    assert_eq!(harness.mirror.status(harness.now).flapping_neighbours(), []);
 }
 
 #[test]

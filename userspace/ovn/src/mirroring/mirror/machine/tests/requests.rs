@@ -1,7 +1,5 @@
 //! Tests how a follower's own ARP request or NS affects the writes to its row and to other
 //! followers.
-//!
-//! Test names refer to `ON_DEMAND` as "asked mode", after the option `--mirror asked`.
 
 use super::*;
 use crate::model::topology::OnLink;
@@ -101,7 +99,7 @@ fn requester_receives_copy_if_ovn_creates_no_row() {
     assert_eq!(harness.commit_all(), [(REQUEST_TIMED_OUT, 1)]);
 }
 
-/// The host may come back with another MAC.
+/// A host that does not reply may return with another MAC, so the source's row could be stale.
 #[test]
 fn unanswered_request_is_not_served_from_old_source_row() {
     let mut harness = with_recipients(ON_DEMAND, &["a"]);
@@ -150,9 +148,8 @@ fn broadcast_request_for_known_neighbour_is_probe() {
     harness.advance_ms(OVN_REFRESH_MS);
     harness.request("a", IP);
     let counters = &harness.mirror.counters;
-    let requests = counters.questions;
     assert_eq!(counters.probes, 1);
-    assert_eq!(requests, 0);
+    assert_eq!(counters.requests(), 0);
 }
 
 #[test]
@@ -211,7 +208,7 @@ fn dead_neighbour_delays_others_by_at_most_two_seconds() {
 }
 
 #[test]
-fn asked_mode_corrects_rows_but_never_inserts() {
+fn on_demand_mode_corrects_rows_but_never_inserts() {
     let mut harness = with_recipients(ON_DEMAND, &["a", "b", "c"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
@@ -244,10 +241,12 @@ fn resolving_one_neighbour_does_not_copy_others() {
 }
 
 #[test]
-fn asked_mode_still_copies_next_hops() {
+fn on_demand_mode_still_copies_next_hops() {
+    let no_subnets = [];
+    let next_hops = [IP.parse().unwrap()];
     let mut harness = Harness::synced(GroupMembers {
         recipients: ON_DEMAND,
-        on_link: Arc::new(OnLink::new([], [IP.parse().unwrap()])),
+        on_link: Arc::new(OnLink::new(no_subnets, next_hops)),
         ..members("src", &["a", "b"])
     });
     harness.learn("src", IP, MAC_A);
@@ -267,7 +266,7 @@ fn move_is_applied_immediately_after_source_relearns_neighbour() {
 }
 
 #[test]
-fn on_demand_node_is_not_mirrored() {
+fn node_ip_resolved_on_demand_is_not_mirrored() {
     let mut harness = Harness::synced(GroupMembers {
         nodes: Arc::new([IP.parse().unwrap()].into()),
         recipients: REQUESTER_FIRST,
@@ -294,7 +293,7 @@ fn probes_and_non_follower_requests_are_not_tracked() {
 }
 
 #[test]
-fn blocked_mirror_drops_work_for_addresses_without_rows() {
+fn mirror_that_cannot_write_drops_work_for_addresses_without_rows() {
     let mut harness = Harness::synced(members("source", &["follower"]));
     harness.request("follower", "10.0.0.1");
     harness.learn("source", "10.0.0.2", MAC_A);

@@ -11,6 +11,7 @@ fn new_binding_is_written_before_refresh() {
     let mut harness = Harness::synced(members("src", &["a"]));
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.commit_all();
+    // OVN refreshes the source's row when the copies are old enough to need a refresh too.
     harness.advance_ms(PAST_COOLDOWN_MS);
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.advance_ms(COALESCE_MS);
@@ -226,6 +227,7 @@ fn binding_flood_does_not_starve_refreshes() {
     harness.mirror.settings.rows = 2; // Rows per transaction.
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.commit_all();
+    // OVN refreshes the source's row when the copies are old enough to need a refresh too.
     harness.advance_ms(PAST_COOLDOWN_MS);
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.advance_ms(COALESCE_MS);
@@ -240,12 +242,12 @@ fn binding_flood_does_not_starve_refreshes() {
             refresh_batches.push(batch_index);
         }
     }
-    // The urgent lane yields every sixteenth transaction.
+    // New bindings go first, but every sixteenth transaction is left for less urgent writes.
     assert_eq!(refresh_batches, [15]);
 }
 
 #[test]
-fn backfill_does_not_starve_refreshes() {
+fn copying_rows_to_new_follower_does_not_starve_refreshes() {
     let mut harness = Harness::synced(members("src", &["a"]));
     harness.mirror.settings.rows = 2; // Rows per transaction.
     for number in 0..40 {

@@ -26,7 +26,7 @@ fn node_object_cannot_claim_other_hosts_addresses() {
     let addresses = greedy["status"]["addresses"].as_array_mut().unwrap();
     let internal = |ip| json!({"type": "InternalIP", "address": ip});
     addresses.extend(claimed_ips.iter().map(internal));
-    nodes.manifests.write("greedy", &greedy).unwrap();
+    nodes.manifests.write_object("greedy", &greedy).unwrap();
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();

@@ -1,7 +1,5 @@
 //! Rate-limits repairs to rows that other clients delete or change, so that the mirror does not
 //! fight them in a tight loop.
-//!
-//! A *hold* is the delay that applies to the next repair of one row.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,14 +8,14 @@ use super::{
     reasons::Reason,
     row_key::{Key, Slot, keys_for},
 };
-use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
+use crate::{base::time::Millis, mirroring::writer::HISTORY_RETENTION_MS};
 
 /// Delay before reinserting a deleted follower row, in case the follower or the source's row is
 /// about to be removed too.
 const REINSERT_DELAY_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Hold {
+struct RepairTimes {
     /// When to reinsert the row, if it was deleted while the source's row still existed.
     reinsert_at: Option<Millis>,
     /// When the row was last reinserted.
@@ -26,27 +24,27 @@ struct Hold {
     corrected_at: Option<Millis>,
 }
 
-/// Repair delays for rows that another client deleted or changed. Only a few rows are held at any
+/// Repair delays for rows that another client deleted or changed. Only a few rows have one at any
 /// time.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RepairHolds {
-    rows: BTreeMap<Key, Hold>,
+pub(super) struct RepairDelays {
+    rows: BTreeMap<Key, RepairTimes>,
 }
 
-impl RepairHolds {
+impl RepairDelays {
     /// Returns when the row may be inserted or corrected, or `None` if it may be written now.
     /// `pause_ms` is the minimum interval between corrections.
-    pub(super) fn held_until(
+    pub(super) fn next_write_allowed_at(
         &self,
         key: Key,
         need: Need,
         pause_ms: u64,
         now: Millis,
     ) -> Option<Millis> {
-        let hold = self.rows.get(&key)?;
+        let times = self.rows.get(&key)?;
         let until = match need {
-            Need::Insert => hold.reinsert_at?,
-            Need::Correct(_) => hold.corrected_at?.after(pause_ms),
+            Need::Insert => times.reinsert_at?,
+            Need::Correct(_) => times.corrected_at?.after(pause_ms),
             Need::Refresh(_) | Need::Nothing(..) => return None,
         };
         if now < until { Some(until) } else { None }
@@ -54,38 +52,38 @@ impl RepairHolds {
 
     /// Returns whether any row for `ip` has a recorded deletion or repair, even if its delay has
     /// elapsed.
-    pub(super) fn has(&self, ip: IpAddr) -> bool {
+    pub(super) fn has_record_for(&self, ip: IpAddr) -> bool {
         let first_hold = self.rows.range(keys_for(ip)).next();
         first_hold.is_some()
     }
 
-    pub(super) fn is_deleted(&self, key: Key) -> bool {
+    pub(super) fn awaits_reinsertion(&self, key: Key) -> bool {
         self.rows
             .get(&key)
-            .is_some_and(|hold| hold.reinsert_at.is_some())
+            .is_some_and(|times| times.reinsert_at.is_some())
     }
 
     /// Records that a follower's row was deleted while the source's row still exists. Returns when
-    /// to reinsert it, which is at least `cooldown` ms after the previous reinsertion.
-    pub(super) fn record_deletion(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
-        let hold = self.rows.entry(key).or_default();
-        let cooldown_end = hold.reinserted_at.map(|at| at.after(cooldown));
+    /// to reinsert it, which is at least `cooldown_ms` after the previous reinsertion.
+    pub(super) fn record_deletion(&mut self, key: Key, cooldown_ms: u64, now: Millis) -> Millis {
+        let times = self.rows.entry(key).or_default();
+        let cooldown_end = times.reinserted_at.map(|at| at.after(cooldown_ms));
         let until = now
             .after(REINSERT_DELAY_MS)
             .max(cooldown_end.unwrap_or_default())
-            .max(hold.reinsert_at.unwrap_or_default());
-        hold.reinsert_at = Some(until);
+            .max(times.reinsert_at.unwrap_or_default());
+        times.reinsert_at = Some(until);
         until
     }
 
-    /// Records that a row is about to be written. Only a reinsertion or a correction delays the
-    /// next one of its kind.
+    /// Records that a row is about to be written. Only putting back a deleted row or correcting one
+    /// delays the next write of the same kind.
     pub(super) fn record_write(&mut self, key: Key, reason: Reason, now: Millis) {
         match reason {
             Reason::PutBack => {
-                let hold = self.rows.entry(key).or_default();
-                hold.reinsert_at = None;
-                hold.reinserted_at = Some(now);
+                let times = self.rows.entry(key).or_default();
+                times.reinsert_at = None;
+                times.reinserted_at = Some(now);
             }
             Reason::Correction => self.rows.entry(key).or_default().corrected_at = Some(now),
             _ => {}
@@ -94,16 +92,16 @@ impl RepairHolds {
 
     /// Records that a row exists, which cancels a pending insert after a deletion.
     pub(super) fn record_present(&mut self, key: Key) {
-        if let Some(hold) = self.rows.get_mut(&key) {
-            hold.reinsert_at = None;
-            if hold.reinserted_at.is_none() && hold.corrected_at.is_none() {
+        if let Some(times) = self.rows.get_mut(&key) {
+            times.reinsert_at = None;
+            if times.reinserted_at.is_none() && times.corrected_at.is_none() {
                 self.rows.remove(&key);
             }
         }
     }
 
-    /// Clears all holds for `ip`. Called when the source's row is refreshed, changed or deleted.
-    pub(super) fn release(&mut self, ip: IpAddr) {
+    /// Clears all delays for `ip`. Called when the source's row is refreshed, changed or deleted.
+    pub(super) fn clear_for(&mut self, ip: IpAddr) {
         self.rows
             .extract_if(keys_for(ip), |_, _| true)
             .for_each(drop);
@@ -120,13 +118,13 @@ impl RepairHolds {
         self.rows.retain(|key, _| key.slot != slot);
     }
 
-    /// Drops entries that have been inactive for [`MEMORY_MS`].
+    /// Drops entries that have been inactive for [`HISTORY_RETENTION_MS`].
     pub(super) fn purge(&mut self, now: Millis) {
-        self.rows.retain(|_, hold| {
-            [hold.reinsert_at, hold.reinserted_at, hold.corrected_at]
+        self.rows.retain(|_, times| {
+            [times.reinsert_at, times.reinserted_at, times.corrected_at]
                 .into_iter()
                 .flatten()
-                .any(|at| now.since(at) <= MEMORY_MS)
+                .any(|at| now.since(at) <= HISTORY_RETENTION_MS)
         });
     }
 }

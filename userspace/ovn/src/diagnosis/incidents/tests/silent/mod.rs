@@ -4,6 +4,8 @@
 //! An attempt is a TCP SYN or a ping. In a `Destination`, `all` covers every unanswered attempt,
 //! while `expected` is the `(count, first, last)` of those to ports that have answered before.
 
+mod next_hops;
+
 use super::*;
 
 /// The test addresses of one IP family.
@@ -36,15 +38,25 @@ impl Family {
 }
 
 /// Leaves the default scenario unchanged, where the port has answered before.
-fn answered_before(_: &mut Destination) {}
+fn previously_open_port(_: &mut Destination) {}
 
 /// Simulates a port that has never answered, on an otherwise responsive host.
 fn filtered_port(destination: &mut Destination) {
     destination.expected = Default::default();
 }
 
+/// Simulates a neighbour whose MAC keeps sending other traffic.
+fn mac_still_active(destination: &mut Destination) {
+    destination.all.silent_since = None;
+}
+
+/// Simulates a neighbour whose MAC only goes silent 2 s after the last attempt.
+fn mac_active_until_after_attempts(destination: &mut Destination) {
+    destination.all.silent_since = Some(destination.all.last.after(2_000));
+}
+
 /// Simulates pinging a host that has never sent a packet.
-fn first_pings(destination: &mut Destination) {
+fn pings_to_unseen_host(destination: &mut Destination) {
     filtered_port(destination);
     destination.has_echoes = true;
     destination.all.has_answered = false;
@@ -56,7 +68,7 @@ fn answered(address: &str, mac: Mac, at: Millis) -> Destination {
     let mut destination = unanswered(address, at, at);
     destination.all.count = 0;
     destination.all.mac = mac;
-    filtered_port(&mut destination);
+    destination.expected = Default::default();
     destination
 }
 
@@ -88,7 +100,7 @@ impl Segment {
     ) -> Vec<String> {
         let mut destination = unanswered(address, self.now.at, self.now.at.after(2 * PERIOD_MS));
         change(&mut destination);
-        self.run_readings(1);
+        self.advance_periods(1);
         self.silent_after_reading(vec![destination])
     }
 
@@ -103,7 +115,7 @@ impl Segment {
         let gateway = Gateway::for_group(&self.group);
         let now = self.now.at.after(PERIOD_MS);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
-        self.run_readings(1);
+        self.advance_periods(1);
         self.open_incidents()
             .into_iter()
             .map(|(cause, subject, _)| {
@@ -128,7 +140,7 @@ impl Segment {
         let mut segment = Self::with_row(address);
         segment.request(ip(address));
         segment.reply(address, MAC_A);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         segment
     }
 }
@@ -139,7 +151,10 @@ const NO_REPORTS: [&str; 0] = [];
 fn newly_silent_host_is_reported_with_router_count() {
     for Family { host, .. } in FAMILIES {
         let mut segment = Segment::with_resolved(host);
-        assert_eq!(segment.silent_after_attempts(host, answered_before), [host]);
+        assert_eq!(
+            segment.silent_after_attempts(host, previously_open_port),
+            [host]
+        );
         assert_eq!(
             segment.first_open().what,
             format!(
@@ -147,7 +162,7 @@ fn newly_silent_host_is_reported_with_router_count() {
                  this node has sent 5 TCP SYNs or echo requests to {host} in 4 s"
             )
         );
-        segment.run_readings(8);
+        segment.advance_periods(8);
         assert_eq!(segment.open_incidents(), []);
     }
 }
@@ -176,17 +191,20 @@ fn filtered_port_is_not_reported() {
 fn never_answered_pings_are_reported_only_if_resolution_fails() {
     for Family { host, .. } in FAMILIES {
         assert_eq!(
-            Segment::with_resolved(host).silent_after_attempts(host, first_pings),
+            Segment::with_resolved(host).silent_after_attempts(host, pings_to_unseen_host),
             NO_REPORTS
         );
         // A load balancer's address ignores pings, and its row may be older than the agent.
         assert_eq!(
-            Segment::with_row(host).silent_after_attempts(host, first_pings),
+            Segment::with_row(host).silent_after_attempts(host, pings_to_unseen_host),
             NO_REPORTS
         );
         let mut segment = Segment::with_row(host);
         segment.request(ip(host));
-        assert_eq!(segment.silent_after_attempts(host, first_pings), [host]);
+        assert_eq!(
+            segment.silent_after_attempts(host, pings_to_unseen_host),
+            [host]
+        );
     }
 }
 
@@ -217,7 +235,7 @@ fn single_reply_satisfies_entire_why_probe() {
                     segment.reply(neighbour, MAC_A);
                 }
                 segment.now.at = started_at.after(1_000);
-                segment.request_times(ip(neighbour), 2);
+                segment.send_requests(ip(neighbour), 2);
                 segment.requests.note_probe(ip(neighbour), started_at);
                 let silent = segment.silent_after_attempts(address, filtered_port);
                 let expected = if has_reply {
@@ -238,7 +256,7 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
             let mut segment = Segment::with_resolved(neighbour);
             let first = segment.now.at;
             assert_eq!(
-                segment.silent_after_attempts(address, answered_before),
+                segment.silent_after_attempts(address, previously_open_port),
                 [neighbour]
             );
             for _ in 0..10 {
@@ -249,9 +267,12 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
             }
             let what = &segment.first_open().what;
             assert!(what.starts_with(protocol), "{what}");
-            assert!(what.contains("is answered, packets are not"), "{what}");
+            assert!(
+                what.contains("is answered, but IP packets are not"),
+                "{what}"
+            );
             segment.silent_after_reading(vec![answered(address, MAC_A, segment.now.at)]);
-            segment.run_readings(1);
+            segment.advance_periods(1);
             assert_eq!(segment.open_incidents(), []);
         }
     }
@@ -280,88 +301,12 @@ fn brief_packet_loss_is_ignored() {
 }
 
 #[test]
-fn next_hop_is_reported_only_when_it_stops_forwarding() {
-    for Family {
-        gateway, remote, ..
-    } in FAMILIES
-    {
-        for address in [gateway, remote] {
-            let reported_with = |change: fn(&mut Attempts)| {
-                Segment::with_resolved(gateway)
-                    .silent_after_attempts(address, |reading| change(&mut reading.all))
-            };
-            let stays_silent = |_: &mut Attempts| {};
-            assert_eq!(reported_with(stays_silent), [gateway]);
-            assert_eq!(
-                reported_with(|all| all.silent_since = Some(all.last)),
-                NO_REPORTS
-            );
-            assert_eq!(reported_with(|all| all.silent_since = None), NO_REPORTS);
-        }
-        let other_mac = |reading: &mut Destination| reading.all.mac = MAC_B;
-        assert_eq!(
-            Segment::with_resolved(gateway).silent_after_attempts(remote, other_mac),
-            NO_REPORTS
-        );
-    }
-}
-
-#[test]
-fn remote_attempts_are_aggregated_by_next_hop() {
-    for Family {
-        gateway, remote, ..
-    } in FAMILIES
-    {
-        let reported_with = |change: fn(&mut Destination)| {
-            let mut segment = Segment::with_resolved(gateway);
-            let start = segment.now.at;
-            let reading = (0..4).map(|number| {
-                let at = start.after(number * 1_000);
-                let mut reading = unanswered(&format!("{remote}{number}"), at, at);
-                reading.all.count = 1;
-                let (count, ..) = &mut reading.expected;
-                *count = 1;
-                reading.all.silent_since = Some(start);
-                change(&mut reading);
-                reading
-            });
-            segment.run_readings(1);
-            segment.silent_after_reading(reading.collect());
-            segment
-                .open_incidents()
-                .into_iter()
-                .map(|(.., what)| what.to_owned())
-                .collect::<Vec<_>>()
-        };
-        let [what] = &*reported_with(answered_before) else {
-            panic!("{gateway}")
-        };
-        assert!(
-            what.starts_with(&format!("the next hop {gateway} answers no packets")),
-            "{what}"
-        );
-        let sent =
-            format!("4 TCP SYNs or echo requests to {remote}0 and 3 other remote addresses in 3 s");
-        assert!(what.ends_with(&sent), "{what}");
-        assert_eq!(reported_with(filtered_port), NO_REPORTS);
-        assert_eq!(
-            reported_with(|reading| reading.all.silent_since = None),
-            NO_REPORTS
-        );
-        assert_eq!(
-            reported_with(|reading| reading.all.silent_since = Some(reading.all.last.after(2_000))),
-            NO_REPORTS
-        );
-    }
-}
-
-#[test]
 fn stray_request_does_not_make_working_mac_stale() {
     for family in FAMILIES {
         for (neighbour, address) in family.paths() {
             // An answer does not prove that the old MAC is alive if it came from the new MAC or
             // predates the request.
-            for (answered_by, is_after_request, expects_old_mac) in [
+            for (answered_by, is_after_request, expects_incident) in [
                 (MAC_A, true, false),
                 (MAC_B, true, true),
                 (MAC_A, false, true),
@@ -369,8 +314,8 @@ fn stray_request_does_not_make_working_mac_stale() {
                 let mut segment = Segment::with_resolved(neighbour);
                 let before = segment.now.at;
                 segment.send(ip(neighbour), MAC_B, Some("eth1"), REQUEST);
-                segment.run_readings(2);
-                let mut reading = answered(
+                segment.advance_periods(2);
+                let mut destination = answered(
                     address,
                     MAC_A,
                     if is_after_request {
@@ -379,19 +324,19 @@ fn stray_request_does_not_make_working_mac_stale() {
                         before
                     },
                 );
-                reading.answered_by = Some(answered_by);
-                segment.destinations.update(vec![reading]);
+                destination.answered_by = Some(answered_by);
+                segment.destinations.update(vec![destination]);
                 let gateway = Gateway::for_group(&segment.group);
                 segment.attempts = segment
                     .destinations
                     .evidence(&gateway, None, segment.now.at);
-                segment.run_readings(3);
+                segment.advance_periods(3);
                 let causes: Vec<_> = segment
                     .open_incidents()
                     .into_iter()
                     .map(|(cause, ..)| cause)
                     .collect();
-                let expected = if expects_old_mac {
+                let expected = if expects_incident {
                     vec![Cause::OldMac]
                 } else {
                     Vec::new()
@@ -403,7 +348,7 @@ fn stray_request_does_not_make_working_mac_stale() {
 }
 
 #[test]
-fn silent_request_only_mac_is_reported_with_last_replier() {
+fn incident_names_last_replier_if_silent_mac_only_sent_requests() {
     for Family {
         gateway, remote, ..
     } in FAMILIES
@@ -411,11 +356,11 @@ fn silent_request_only_mac_is_reported_with_last_replier() {
         let mut segment = Segment::with_resolved(gateway);
         segment.send(ip(gateway), MAC_B, Some("eth1"), REQUEST);
         segment.add_bindings(gateway, MAC_B, SOURCE_AND_BLUE);
-        segment.run_readings(1);
+        segment.advance_periods(1);
         // Other routers still use the original MAC and keep receiving traffic from it.
-        let to_new_mac = |reading: &mut Destination| {
-            reading.all.mac = MAC_B;
-            reading.all.silent_since = None;
+        let to_new_mac = |destination: &mut Destination| {
+            destination.all.mac = MAC_B;
+            destination.all.silent_since = None;
         };
         assert_eq!(segment.silent_after_attempts(remote, to_new_mac), [gateway]);
         let what = &segment.first_open().what;
@@ -426,90 +371,10 @@ fn silent_request_only_mac_is_reported_with_last_replier() {
     }
 }
 
-#[test]
-fn switch_pair_is_not_blamed_for_dead_server() {
-    for Family {
-        gateway, remote, ..
-    } in FAMILIES
-    {
-        let mut segment = Segment::with_resolved(gateway);
-        for (mac, frames) in [(MAC_B, REQUEST), (MAC_A, REPLY), (MAC_B, REQUEST)] {
-            segment.send(ip(gateway), mac, Some("eth1"), frames);
-            segment.run_readings(1);
-        }
-        segment.add_bindings(gateway, MAC_B, SOURCE_AND_BLUE);
-        let to_requester = |reading: &mut Destination| {
-            reading.all.mac = MAC_B;
-            reading.all.silent_since = None;
-        };
-        assert_eq!(
-            segment.silent_after_attempts(remote, to_requester),
-            NO_REPORTS
-        );
-    }
-}
-
-#[test]
-fn single_family_gateway_outage_is_reported_when_probe_fails() {
-    let still_sends = |reading: &mut Destination| reading.all.silent_since = None;
-    for Family {
-        gateway, remote, ..
-    } in FAMILIES
-    {
-        let mut segment = Segment::with_resolved(gateway);
-        segment.request(ip(gateway));
-        assert_eq!(
-            segment.silent_after_attempts(remote, still_sends),
-            [gateway]
-        );
-    }
-}
-
-#[test]
-fn failed_probe_disambiguates_next_hops_sharing_a_mac() {
-    for Family {
-        // Reuse the host's address as a second next hop.
-        host: second,
-        gateway: first,
-        remote,
-    } in FAMILIES
-    {
-        let mut segment = Segment::with_resolved(first);
-        let on_link = OnLink::new(segment.group.on_link.networks(), [first, second].map(ip));
-        segment.group.on_link = Arc::new(on_link);
-        segment.add_bindings(second, MAC_A, SOURCE_AND_BLUE);
-        segment.request(ip(second));
-        assert_eq!(
-            segment.silent_after_attempts(remote, answered_before),
-            [second]
-        );
-    }
-}
-
 /// A VRRP master that does not own the address drops pings to it (RFC 5798, `Accept_Mode`), but
 /// still forwards traffic from its own MAC.
 #[test]
-fn forwarding_gateway_is_not_reported_for_dropping_pings() {
-    for Family {
-        gateway, remote, ..
-    } in FAMILIES
-    {
-        for (mac, expected) in [(MAC_A, &NO_REPORTS[..]), (MAC_B, &[gateway])] {
-            let mut segment = Segment::with_resolved(gateway);
-            let first = segment.now.at;
-            let last = segment.now.at.after(2 * PERIOD_MS);
-            segment.run_readings(1);
-            let reading = vec![
-                unanswered(gateway, first, last),
-                answered(remote, mac, last),
-            ];
-            assert_eq!(segment.silent_after_reading(reading), expected);
-        }
-    }
-}
-
-#[test]
-fn record_separates_neighbour_replies_from_ip_answers() {
+fn arp_and_ndp_replies_are_recorded_separately_from_ip_traffic() {
     for family in FAMILIES {
         for (neighbour, address) in family.paths() {
             let mut segment = Segment::with_resolved(neighbour);
@@ -527,10 +392,10 @@ fn record_separates_neighbour_replies_from_ip_answers() {
             assert_eq!(before.answered_from, [].into());
 
             let answered_ms = segment.now.wall_ms;
-            let mut reading = answered(address, MAC_A, segment.now.at);
-            reading.answered_by = Some(MAC_B);
-            segment.destinations.update(vec![reading]);
-            segment.run_readings(1);
+            let mut destination = answered(address, MAC_A, segment.now.at);
+            destination.answered_by = Some(MAC_B);
+            segment.destinations.update(vec![destination]);
+            segment.advance_periods(1);
             let after = record(&segment);
             assert_eq!(after.answered_ms, Some(answered_ms));
             assert_eq!(after.sent_to, [MAC_A].into());
@@ -546,7 +411,7 @@ fn attempts_during_uplink_outage_are_ignored() {
     let mut segment = Segment::with_resolved(host);
     let mut destinations = Destinations::default();
     let first = segment.now.at;
-    segment.run_readings(5);
+    segment.advance_periods(5);
     destinations.update(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
     // The five attempts from the outage never count, so it takes three new ones.
@@ -556,10 +421,10 @@ fn attempts_during_uplink_outage_are_ignored() {
         (1, &NO_REPORTS),
         (3, &[host]),
     ] {
-        let mut reading = unanswered(host, first, segment.now.at);
-        let (count, ..) = &mut reading.expected;
+        let mut destination = unanswered(host, first, segment.now.at);
+        let (count, ..) = &mut destination.expected;
         *count += new_attempts;
-        destinations.update(vec![reading]);
+        destinations.update(vec![destination]);
         assert_eq!(segment.silent_hosts(&destinations), expected);
     }
 }
@@ -585,10 +450,13 @@ fn offload_and_bonds_are_blind_spots() {
 fn attempts_during_agent_stall_are_ignored() {
     let host = IPV4.host;
     let mut segment = Segment::with_row(host);
-    segment.stalled = segment.now.at.after(2 * PERIOD_MS);
+    segment.stalled_at = segment.now.at.after(2 * PERIOD_MS);
     assert_eq!(
-        segment.silent_after_attempts(host, answered_before),
+        segment.silent_after_attempts(host, previously_open_port),
         NO_REPORTS
     );
-    assert_eq!(segment.silent_after_attempts(host, answered_before), [host]);
+    assert_eq!(
+        segment.silent_after_attempts(host, previously_open_port),
+        [host]
+    );
 }

@@ -56,7 +56,7 @@ pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
     let networks: Vec<_> = networks(lab.state().udns).collect();
     lab.add_external_host(host.into())?;
     wait_until_idle(lab)?;
-    control_plane::wait_for_refill();
+    control_plane::wait_for_meter_refill();
     let times = lab.connect_together(&networks, CONNECTIONS_PER_POD, host.into(), TIMEOUT)?;
     lab.remove_external_host(host.into())?;
     Ok(times)

@@ -1,165 +1,30 @@
-//! Feeds synthetic records to the judge and checks which differences it reports or excuses.
+//! Tests `judge`, which compares a lab with the agent to a baseline lab, on synthetic records.
 //!
 //! Histories use the syntax in `text.rs`. For example, `move a4 h2; ping a4 1` moves the IPv4
 //! address `a4` to host 2 and then pings it from network 1. Pairs such as `[H2, H1]` give the value
-//! without the agent and then with it. A *pool* is several connections opened at once.
+//! without the agent and then with it. A *pool* is several connections opened at once. A `talk` step
+//! pings continuously, and `stray` sends a frame from a host that does not own the address.
+//! Pings are retried every second, so a reply after 1,005 ms means one retry.
+//!
+//! `peer4` is another node's address. `fabric` makes the network answer for the hosts, and
+//! `threshold 5` lets rows expire after 5 s. `share` gives an address a second owner, and in a
+//! `dispute` another host and the owner announce it in turn.
 //!
 //! The *source* is the default network's router, a *follower* is a UDN's router, and a *row* is a
 //! router's MAC binding. A difference is *excused* if a known limitation (`Limit`) explains it.
 
-use super::*;
+mod records;
+
+use self::records::Twins;
+use super::{Kind, Limit, judge};
 use crate::twins::history::Host;
-use crate::twins::record::Echo;
 
 const LOST: Option<u64> = None;
-/// The network that sends the pings.
-const FOLLOWER: u8 = 1;
 
 // The host that a row points at: `h1` or `h2` in a history.
 const H1: Option<Host> = Some(Host(1));
 const H2: Option<Host> = Some(Host(2));
 const NO_ROW: Option<Host> = None;
-
-/// Builds synthetic records for both labs. Two-element array arguments are
-/// `[without agent, with agent]`.
-struct Twins {
-    history: History,
-    without: Record,
-    with: Record,
-}
-
-impl Twins {
-    fn parse(text: &str) -> Self {
-        let history: History = text.parse().unwrap();
-        let mut at = Duration::ZERO;
-        let steps = history.steps.iter().map(|step| {
-            if let Step::Wait(seconds) = *step {
-                at += Duration::from_secs(seconds.into());
-            }
-            Observation {
-                at,
-                ..Observation::default()
-            }
-        });
-        let record = Record {
-            steps: steps.collect(),
-        };
-        Self {
-            history,
-            without: record.clone(),
-            with: record,
-        }
-    }
-
-    /// Applies `change` to the last step in both records.
-    fn update_last_step<T>(mut self, values: [T; 2], change: impl Fn(&mut Observation, T)) -> Self {
-        for (record, value) in [&mut self.without, &mut self.with].into_iter().zip(values) {
-            change(record.steps.last_mut().unwrap(), value);
-        }
-        self
-    }
-
-    /// Adds a ping from network 1 with the given reply times in milliseconds.
-    fn reply_ms(self, replies: [Option<u64>; 2]) -> Self {
-        self.update_last_step(replies, |observation, reply| {
-            let connections = observation
-                .echoes
-                .entry(FOLLOWER)
-                .or_insert_with(|| vec![Vec::new()]);
-            connections.last_mut().unwrap().push(Echo {
-                sent: Duration::ZERO,
-                answered: reply.map(Duration::from_millis),
-            });
-        })
-    }
-
-    /// Adds a connection from network 1 with a single ping.
-    fn connection(mut self, replies: [Option<u64>; 2]) -> Self {
-        for record in [&mut self.without, &mut self.with] {
-            let echoes = &mut record.steps.last_mut().unwrap().echoes;
-            echoes.entry(FOLLOWER).or_default().push(Vec::new());
-        }
-        self.reply_ms(replies)
-    }
-
-    /// Adds `count` identical connections.
-    fn connections(self, count: usize, replies: [Option<u64>; 2]) -> Self {
-        (0..count).fold(self, |twins, _| twins.connection(replies))
-    }
-
-    /// Points a network's row at the given hosts, or removes it.
-    fn row(self, network: u8, hosts: [Option<Host>; 2]) -> Self {
-        self.update_last_step(hosts, |observation, host| {
-            observation.rows.remove(&network);
-            if let Some(host) = host {
-                observation.rows.insert(network, host.mac());
-            }
-        })
-    }
-
-    fn source_row(self, hosts: [Option<Host>; 2]) -> Self {
-        self.row(SOURCE, hosts)
-    }
-
-    fn follower_row(self, hosts: [Option<Host>; 2]) -> Self {
-        self.row(FOLLOWER, hosts)
-    }
-
-    /// Sets the number of ARP requests that the node sent for `a4`.
-    fn requests(self, requests: [usize; 2]) -> Self {
-        self.update_last_step(requests, |observation, requests| {
-            observation.requests.insert(Some(Address::A4), requests);
-        })
-    }
-
-    fn stall_ms(self, milliseconds: u64) -> Self {
-        self.update_last_step([0, milliseconds], |observation, stall| {
-            observation.stall = Duration::from_millis(stall);
-        })
-    }
-
-    /// Marks the agent as writing a row only when a follower requests it.
-    fn on_demand(self) -> Self {
-        self.update_last_step([false, true], |observation, on_demand| {
-            observation.on_demand = on_demand
-        })
-    }
-
-    /// Lets the followers use the source's rows in the lab with the agent.
-    fn shared_lookup(self) -> Self {
-        self.update_last_step([false, true], |observation, is_active| {
-            observation.shared_lookup = is_active
-        })
-    }
-
-    fn static_binding(self, host: Host) -> Self {
-        self.update_last_step([None, Some(host.mac())], |observation, mac| {
-            observation.static_mac = mac
-        })
-    }
-
-    /// Sets the start time of the last step.
-    fn starting_at_second(self, seconds: u64) -> Self {
-        self.update_last_step([Duration::from_secs(seconds); 2], |observation, at| {
-            observation.at = at
-        })
-    }
-
-    /// Copies network 1's ping results to the source.
-    fn copy_echoes_to_source(mut self) -> Self {
-        for record in [&mut self.without, &mut self.with] {
-            let echoes = &mut record.steps.last_mut().unwrap().echoes;
-            echoes.insert(SOURCE, echoes[&FOLLOWER].clone());
-        }
-        self
-    }
-
-    fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {
-        let verdict = judge(&self.history, &self.without, &self.with);
-        let kinds = verdict.differences.iter().map(|difference| difference.kind);
-        (kinds.collect(), verdict.limits.into_iter().collect())
-    }
-}
 
 const NO_DIFFERENCE: (Vec<Kind>, Vec<Limit>) = (Vec::new(), Vec::new());
 
@@ -185,8 +50,8 @@ fn stale_row(text: &str) -> Twins {
 #[test]
 fn loss_or_retry_is_reported_only_if_worse_than_baseline() {
     for (replies, expected) in [
-        ([Some(30), LOST], differs(Kind::Reach)),
-        ([Some(30), Some(530)], differs(Kind::Reach)),
+        ([Some(30), LOST], differs(Kind::Reachability)),
+        ([Some(30), Some(530)], differs(Kind::Reachability)),
         ([Some(30), Some(300)], NO_DIFFERENCE),
         ([Some(1030), Some(1100)], NO_DIFFERENCE),
         ([LOST, Some(2030)], NO_DIFFERENCE),
@@ -201,8 +66,14 @@ fn connections_are_compared_regardless_of_order() {
     let verdict = |first, second| ping().connection(first).connection(second).verdict();
     let fast = Some(30);
     let retried = Some(1030);
-    assert_eq!(verdict([fast, fast], [fast, retried]), differs(Kind::Reach));
-    assert_eq!(verdict([fast, fast], [retried, LOST]), differs(Kind::Reach));
+    assert_eq!(
+        verdict([fast, fast], [fast, retried]),
+        differs(Kind::Reachability)
+    );
+    assert_eq!(
+        verdict([fast, fast], [retried, LOST]),
+        differs(Kind::Reachability)
+    );
     assert_eq!(verdict([fast, retried], [retried, fast]), NO_DIFFERENCE);
 }
 
@@ -211,7 +82,7 @@ fn peer_move_behind_fabric_does_not_excuse_loss() {
     let twins = Twins::parse("fabric; agent start; move peer4 h3; ping peer4 1");
     assert_eq!(
         twins.reply_ms([Some(5), LOST]).verdict(),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
 }
 
@@ -224,7 +95,7 @@ fn cpu_stall_excuses_delay_but_not_retry() {
             .verdict()
     };
     assert_eq!(verdict(700), NO_DIFFERENCE);
-    assert_eq!(verdict(1030), differs(Kind::Reach));
+    assert_eq!(verdict(1030), differs(Kind::Reachability));
 }
 
 #[test]
@@ -236,7 +107,7 @@ fn talk_tolerates_up_to_two_extra_lost_pings() {
     assert_eq!(talk.verdict(), NO_DIFFERENCE);
     assert_eq!(
         talk.reply_ms([Some(5), LOST]).verdict(),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
 }
 
@@ -244,9 +115,13 @@ fn talk_tolerates_up_to_two_extra_lost_pings() {
 fn extra_requests_are_only_tolerated_with_ovn_timers() {
     assert_eq!(ping().requests([1, 2]).verdict(), differs(Kind::Requests));
     assert_eq!(ping().requests([2, 1]).verdict(), NO_DIFFERENCE);
-    let idle = |requests| Twins::parse("threshold 5; agent start; wait 7").requests(requests);
-    assert_eq!(idle([10, 14]).verdict(), NO_DIFFERENCE);
-    assert_eq!(idle([10, 40]).verdict(), differs(Kind::Requests));
+    let wait_with_requests =
+        |requests| Twins::parse("threshold 5; agent start; wait 7").requests(requests);
+    assert_eq!(wait_with_requests([10, 14]).verdict(), NO_DIFFERENCE);
+    assert_eq!(
+        wait_with_requests([10, 40]).verdict(),
+        differs(Kind::Requests)
+    );
 }
 
 #[test]
@@ -258,15 +133,18 @@ fn pool_retry_is_only_excused_in_on_demand_mode() {
             .source_row([H1, H1])
             .follower_row([H1, NO_ROW])
     };
-    assert_eq!(pool(5, Some(1005)).verdict(), differs(Kind::Reach));
+    assert_eq!(pool(5, Some(1005)).verdict(), differs(Kind::Reachability));
     assert_eq!(
-        pool(5, Some(1005)).on_demand().verdict(),
+        pool(5, Some(1005)).mirrors_on_demand().verdict(),
         excused_by(Limit::OnDemand)
     );
-    assert_eq!(pool(5, LOST).on_demand().verdict(), differs(Kind::Reach));
     assert_eq!(
-        pool(4, Some(1005)).on_demand().verdict(),
-        differs(Kind::Reach)
+        pool(5, LOST).mirrors_on_demand().verdict(),
+        differs(Kind::Reachability)
+    );
+    assert_eq!(
+        pool(4, Some(1005)).mirrors_on_demand().verdict(),
+        differs(Kind::Reachability)
     );
 }
 
@@ -294,7 +172,7 @@ fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
                 .source_row([H1, H1])
                 .follower_row([NO_ROW, H1])
                 .verdict(),
-            differs(Kind::Reach)
+            differs(Kind::Reachability)
         );
     }
 }
@@ -309,10 +187,13 @@ fn on_demand_mode_allows_one_request_per_missing_row() {
         twins.requests([0, requests])
     };
     assert_eq!(
-        resolved(1).on_demand().verdict(),
+        resolved(1).mirrors_on_demand().verdict(),
         excused_by(Limit::OnDemand)
     );
-    assert_eq!(resolved(2).on_demand().verdict(), differs(Kind::Requests));
+    assert_eq!(
+        resolved(2).mirrors_on_demand().verdict(),
+        differs(Kind::Requests)
+    );
     assert_eq!(resolved(1).verdict(), differs(Kind::Requests));
 }
 
@@ -322,7 +203,7 @@ fn missed_failover_is_not_excused_after_restart() {
     let dead = stale_row(&format!("{failover}; ping a4 1"));
     assert_eq!(dead.verdict(), excused_by(Limit::AgentDead));
     let restarted = stale_row(&format!("{failover}; agent start; ping a4 1"));
-    assert_eq!(restarted.verdict(), differs(Kind::Reach));
+    assert_eq!(restarted.verdict(), differs(Kind::Reachability));
 }
 
 #[test]
@@ -337,8 +218,8 @@ fn follower_must_resolve_without_running_agent() {
             .requests([1, 1])
             .verdict()
     };
-    assert_eq!(verdict("h1"), differs(Kind::Reach));
-    assert_eq!(verdict("h1 broadcast-replies"), differs(Kind::Reach));
+    assert_eq!(verdict("h1"), differs(Kind::Reachability));
+    assert_eq!(verdict("h1 broadcast-replies"), differs(Kind::Reachability));
 }
 
 #[test]
@@ -346,13 +227,19 @@ fn stale_copy_is_excused_unless_baseline_source_is_correct() {
     let moved = || stale_row("agent start; move a4 h2; ping a4 1");
     let copied = moved().source_row([H1, H1]).follower_row([NO_ROW, H1]);
     assert_eq!(copied.verdict(), excused_by(Limit::SilentMove));
-    assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
-    let outlived = moved()
+    assert_eq!(
+        copied.mirrors_on_demand().verdict(),
+        differs(Kind::Reachability)
+    );
+    let copy_outlives_source_row = moved()
         .source_row([NO_ROW, NO_ROW])
         .follower_row([NO_ROW, H1]);
-    assert_eq!(outlived.verdict(), excused_by(Limit::SilentMove));
+    assert_eq!(
+        copy_outlives_source_row.verdict(),
+        excused_by(Limit::SilentMove)
+    );
     let correct_baseline = moved().source_row([H2, H1]).follower_row([NO_ROW, H1]);
-    assert_eq!(correct_baseline.verdict(), differs(Kind::Reach));
+    assert_eq!(correct_baseline.verdict(), differs(Kind::Reachability));
 }
 
 #[test]
@@ -360,10 +247,10 @@ fn stale_static_binding_only_excuses_unannounced_move() {
     let moved = |step| stale_row(&format!("agent start; move peer4 h3; {step}; ping peer4 1"));
     let verdict = |step, host| moved(step).static_binding(host).verdict();
     assert_eq!(verdict("wait 1", Host(2)), excused_by(Limit::StaticBinding));
-    assert_eq!(verdict("wait 1", Host(3)), differs(Kind::Reach));
+    assert_eq!(verdict("wait 1", Host(3)), differs(Kind::Reachability));
     assert_eq!(
         verdict("send peer4 h3 announcement", Host(2)),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
 }
 
@@ -380,8 +267,8 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
             .verdict()
     };
     assert_eq!(verdict("agent stop", 1), excused_by(Limit::AgentDead));
-    assert_eq!(verdict("agent stop", 40), differs(Kind::Reach));
-    assert_eq!(verdict("wait 1", 1), differs(Kind::Reach));
+    assert_eq!(verdict("agent stop", 40), differs(Kind::Reachability));
+    assert_eq!(verdict("wait 1", 1), differs(Kind::Reachability));
 }
 
 #[test]
@@ -402,13 +289,16 @@ fn move_back_excuses_loss_only_if_unannounced() {
         twins.verdict()
     };
     assert_eq!(verdict("wait 1"), excused_by(Limit::MovedBack));
-    assert_eq!(verdict("send a4 h1 announcement"), differs(Kind::Reach));
+    assert_eq!(
+        verdict("send a4 h1 announcement"),
+        differs(Kind::Reachability)
+    );
 }
 
 #[test]
 fn departed_co_owner_does_not_excuse_loss() {
     let twins = stale_row("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
-    assert_eq!(twins.verdict(), differs(Kind::Reach));
+    assert_eq!(twins.verdict(), differs(Kind::Reachability));
 }
 
 #[test]
@@ -428,14 +318,14 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
             .follower_row([NO_ROW, NO_ROW])
             .starting_at_second(8)
             .verdict(),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
     assert_eq!(
         moved()
             .source_row([H1, H2])
             .follower_row([NO_ROW, H1])
             .verdict(),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
 }
 
@@ -445,34 +335,36 @@ fn source_loss_is_judged_against_control_run() {
     let mut twins = twins
         .source_row([H1, H1])
         .follower_row([NO_ROW, NO_ROW])
-        .copy_echoes_to_source();
+        .copy_ping_results_to_source();
     let (kinds, _limits) = twins.verdict();
-    assert_eq!(kinds, [Kind::Reach]);
+    assert_eq!(kinds, [Kind::Reachability]);
+    // The control run repeats the history without the follower's ping.
     let control = judge(&twins.history, &twins.without, &twins.with)
         .control
         .unwrap();
     assert_eq!(
-        control.history(&twins.history).to_string(),
+        control.modified_history(&twins.history).to_string(),
         "agent start; move a4 h2; ping a4 0"
     );
 
     // The source's loss counts against the agent only if the control run gets a reply.
     let answered = twins.without.clone();
     let lost = twins.with.clone();
-    control.add_to(&mut twins.without, &twins.history, &answered);
+    control.attach_results(&mut twins.without, &twins.history, &answered);
     let (kinds, _limits) = twins.verdict();
-    assert_eq!(kinds, [Kind::Reach]);
-    control.add_to(&mut twins.without, &twins.history, &lost);
+    assert_eq!(kinds, [Kind::Reachability]);
+    control.attach_results(&mut twins.without, &twins.history, &lost);
     assert_eq!(twins.verdict(), excused_by(Limit::SilentMove));
 }
 
 #[test]
 fn pool_may_retry_once_after_shared_lookup_is_removed() {
     for (step, reply, expected) in [
+        // Pausing removes the shared lookup, so the follower has to resolve the neighbour itself.
         ("agent pause", 1005, excused_by(Limit::AgentLeft)),
-        ("agent pause", 2005, differs(Kind::Reach)),
-        ("agent stop", 1005, differs(Kind::Reach)),
-        ("wait 1", 1005, differs(Kind::Reach)),
+        ("agent pause", 2005, differs(Kind::Reachability)),
+        ("agent stop", 1005, differs(Kind::Reachability)),
+        ("wait 1", 1005, differs(Kind::Reachability)),
     ] {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {step}; ping a4 1 x5"));
         let twins = twins.connections(4, [Some(5), Some(5)]);
@@ -495,7 +387,7 @@ fn dispute_does_not_excuse_retry() {
         .reply_ms([Some(5), Some(1005)])
         .source_row([H2, H2])
         .follower_row([H2, H1]);
-    assert_eq!(twins.verdict(), differs(Kind::Reach));
+    assert_eq!(twins.verdict(), differs(Kind::Reachability));
 }
 
 #[test]
@@ -509,8 +401,8 @@ fn loss_after_kill_is_excused_until_lease_expires() {
     };
     assert_eq!(verdict(0, LOST), excused_by(Limit::AgentDead));
     assert_eq!(verdict(3, Some(1005)), excused_by(Limit::AgentDead));
-    assert_eq!(verdict(3, Some(2005)), differs(Kind::Reach));
-    assert_eq!(verdict(4, Some(1005)), differs(Kind::Reach));
+    assert_eq!(verdict(3, Some(2005)), differs(Kind::Reachability));
+    assert_eq!(verdict(4, Some(1005)), differs(Kind::Reachability));
 }
 
 #[test]
@@ -523,7 +415,7 @@ fn node_probes_excuse_retry_but_not_loss() {
             .verdict()
     };
     assert_eq!(verdict(Some(1005)), excused_by(Limit::NodeProbes));
-    assert_eq!(verdict(LOST), differs(Kind::Reach));
+    assert_eq!(verdict(LOST), differs(Kind::Reachability));
 }
 
 #[test]
@@ -547,9 +439,9 @@ fn redirect_only_excuses_move_after_agent_died() {
     );
     assert_eq!(
         verdict(&format!("{moves}; agent kill")),
-        differs(Kind::Reach)
+        differs(Kind::Reachability)
     );
-    assert_eq!(verdict(moves), differs(Kind::Reach));
+    assert_eq!(verdict(moves), differs(Kind::Reachability));
 }
 
 #[test]
@@ -583,7 +475,7 @@ fn missed_failover_is_excused_until_lease_expires() {
 #[test]
 fn missing_reply_from_node_is_reported() {
     for (replies, expected) in [
-        ([true, false], differs(Kind::Reach)),
+        ([true, false], differs(Kind::Reachability)),
         ([true, true], NO_DIFFERENCE),
         ([false, false], NO_DIFFERENCE),
     ] {

@@ -1,11 +1,13 @@
 //! Generates reproducible random histories for the twin labs. A history is built from episodes:
 //! short scenarios such as a failover, row expiry or an agent crash. `history.rs` defines the terms.
 
+mod stopping;
+
 use clap::ValueEnum as _;
 use fastrand::Rng;
 
 use super::history::{
-    Address, Agent, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, HOSTS, History, Host,
+    Address, Agent, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOSTS, History, Host,
     MAX_BUFFERED, MAX_CONNECTIONS, MAX_UDNS, MacKind, Networks, Owner, Reply, SOURCE, Step,
 };
 use super::hosts::Hosts;
@@ -19,26 +21,13 @@ const ONE_CONNECTION: u8 = 1;
 /// Long enough to send three SYNs and for the agent to take two samples.
 const CONNECT_SECONDS: u8 = 5;
 /// Long enough for a row to be mirrored to a follower that is using it.
-const TALK_SECONDS: u8 = 8;
+const LONG_PING_SECONDS: u8 = 8;
 /// Background broadcast requests per second: one rate below the agent's packet-in meter and one
 /// above it.
 const NOISE_RATES: [u16; 2] = [200, 800];
 
 /// Flow replacements per second while services are changing.
 const CHURN_RATE: u8 = 10;
-/// Steps that make the agent stop steering. `Pause` is listed twice because it is the only way to
-/// exercise `Resume`.
-const STOP_STEPS: [AgentStep; 9] = [
-    AgentStep::Pause,
-    AgentStep::Freeze,
-    AgentStep::LoseDatabase,
-    AgentStep::LoseLock,
-    AgentStep::Kill,
-    AgentStep::Stop,
-    AgentStep::Pause,
-    AgentStep::SteerOff,
-    AgentStep::Cleanup,
-];
 
 /// Generates a history from `seed`. Its episodes share one or two addresses so that they interact.
 #[must_use]
@@ -46,36 +35,36 @@ pub fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
     // Each of these features makes a history several times slower, so enable at most one.
     let feature_roll = rng.u8(..16);
-    let has_timers = feature_roll < 2;
+    let has_short_threshold = feature_roll < 2;
     let is_large = (2..4).contains(&feature_roll);
-    let has_block = feature_roll == 4;
-    let crowd = feature_roll == 5;
-    let fabric = rng.u8(..12) == 0;
+    let moves_address_block = feature_roll == 4;
+    let has_large_localnet = feature_roll == 5;
+    let has_proxy_fabric = rng.u8(..12) == 0;
     let udns = if is_large { MAX_UDNS } else { DEFAULT_UDNS };
     let mut generator = Generator {
         rng,
         hosts: Hosts::default(),
         steps: Vec::new(),
         agent: Agent::Absent,
-        crowd,
+        has_large_localnet,
         udns,
     };
     let mut addresses: Vec<_> = (0..generator.rng.u8(1..=2))
         .map(|_| generator.random_address())
         .collect();
-    if fabric && generator.percent_chance(60) {
+    if has_proxy_fabric && generator.percent_chance(60) {
         addresses[0] = generator.one_of(&[Address::Peer4, Address::Peer6]);
     }
     if generator.percent_chance(70) {
         generator.ensure_agent_running();
     }
 
-    let is_slow = has_timers || is_large || has_block || crowd;
+    let is_slow = has_short_threshold || is_large || moves_address_block || has_large_localnet;
     let episode_count = generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 });
     for episode in 0..episode_count {
         let address = generator.one_of(&addresses);
         generator.add_episode(address);
-        if has_timers && episode % 2 == 1 {
+        if has_short_threshold && episode % 2 == 1 {
             generator.pass_time(address);
         }
         if generator.percent_chance(40) {
@@ -84,10 +73,10 @@ pub fn generate(seed: u64) -> History {
     }
 
     generator.ensure_agent_running();
-    if crowd {
-        generator.resolve_node();
+    if has_large_localnet {
+        generator.request_node_mac_from_gateways();
     }
-    if has_block {
+    if moves_address_block {
         generator.move_block();
     }
     generator.add_fault_lookalike(&addresses);
@@ -103,14 +92,14 @@ pub fn generate(seed: u64) -> History {
         .steps
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
     History {
-        threshold: if has_timers {
+        threshold: if has_short_threshold {
             SHORT_THRESHOLD.into()
         } else {
             DEFAULT_THRESHOLD
         },
         udns,
-        fabric,
-        crowd,
+        has_proxy_fabric,
+        has_large_localnet,
         steps: generator.steps,
     }
 }
@@ -121,7 +110,7 @@ struct Generator {
     steps: Vec<Step>,
     agent: Agent,
     /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
-    crowd: bool,
+    has_large_localnet: bool,
     udns: u8,
 }
 
@@ -176,7 +165,7 @@ impl Generator {
     }
 
     fn new_owner(&mut self, address: Address) -> Owner {
-        let mut owner = Owner::plain(self.other_host(address));
+        let mut owner = Owner::with_defaults(self.other_host(address));
         // Nodes run Linux, with one MAC and ordinary replies.
         if address.is_peer() {
             return owner;
@@ -194,12 +183,12 @@ impl Generator {
     }
 
     fn send_random_frame(&mut self, address: Address, host: Host) {
-        let mut forms = Form::value_variants().to_vec();
+        let mut forms = FrameKind::value_variants().to_vec();
         if !address.is_ipv6() {
-            forms.retain(|form| !matches!(form, Form::NoOverride | Form::NoLinkLayer));
+            forms.retain(|form| !matches!(form, FrameKind::NoOverride | FrameKind::NoLinkLayer));
         }
         // Make announcements three times as likely as the other forms.
-        forms.extend([Form::Announcement; 2]);
+        forms.extend([FrameKind::Announcement; 2]);
         let form = self.one_of(&forms);
         self.push(Step::Send(address, host, form));
     }
@@ -229,10 +218,10 @@ impl Generator {
         if self.percent_chance(50) {
             networks.insert(SOURCE);
         }
-        self.push(Step::Move(block, Owner::plain(Host(3))));
+        self.push(Step::Move(block, Owner::with_defaults(Host(3))));
         self.push(Step::Learn(block, networks.clone()));
-        self.push(Step::Move(block, Owner::plain(Host(4))));
-        let form = self.one_of(&[Form::Announcement, Form::GratuitousReply]);
+        self.push(Step::Move(block, Owner::with_defaults(Host(4))));
+        let form = self.one_of(&[FrameKind::Announcement, FrameKind::GratuitousReply]);
         for _ in 0..self.rng.u8(1..=2) {
             self.push(Step::Send(block, Host(4), form));
         }
@@ -255,13 +244,13 @@ impl Generator {
         match self.rng.u8(..6) {
             // A firewall that filters TCP.
             0 | 1 => {
-                self.assign_and_ping(address, Owner::plain(first));
+                self.assign_and_ping(address, Owner::with_defaults(first));
                 self.push(Step::Connect(address, [network].into(), CONNECT_SECONDS));
                 self.ping(address);
             }
             // Two load-balancing routers.
             2 => {
-                self.assign_and_ping(address, Owner::plain(first));
+                self.assign_and_ping(address, Owner::with_defaults(first));
                 self.push(Step::Balance(address, Host(4)));
                 self.resolve_repeatedly(address);
             }
@@ -275,7 +264,7 @@ impl Generator {
             4 if !unused_peers.is_empty() => {
                 let peer = self.one_of(&unused_peers);
                 self.ping(peer);
-                self.push(Step::Drain(peer));
+                self.push(Step::DrainNode(peer));
                 self.push(Step::Wait(CONNECT_SECONDS));
             }
             // A UDN's pod connects to a service address that no host announces.
@@ -291,14 +280,14 @@ impl Generator {
     fn assign_and_ping(&mut self, address: Address, owner: Owner) {
         if self.hosts.owners(address) != [owner] {
             self.push(Step::Move(address, owner));
-            self.push(Step::Send(address, owner.host, Form::Announcement));
+            self.push(Step::Send(address, owner.host, FrameKind::Announcement));
         }
         self.ping(address);
     }
 
     fn resolve_repeatedly(&mut self, address: Address) {
         for _ in 0..4 {
-            self.push(Step::Age(address, (0..=self.udns).collect()));
+            self.push(Step::ExpireRows(address, (0..=self.udns).collect()));
             self.ping(address);
         }
     }
@@ -312,10 +301,10 @@ impl Generator {
     }
 
     /// Makes the gateways resolve the node's address.
-    fn resolve_node(&mut self) {
+    fn request_node_mac_from_gateways(&mut self) {
         for address in [Address::Gateway4, Address::Gateway6] {
             if let Some(owner) = self.hosts.owners(address).first().copied() {
-                self.push(Step::Send(address, owner.host, Form::RequestForNode));
+                self.push(Step::Send(address, owner.host, FrameKind::RequestForNode));
             }
         }
     }
@@ -323,66 +312,10 @@ impl Generator {
     /// Resolves an address and fails it over while the flows are being replaced repeatedly.
     fn fail_over_under_churn(&mut self, address: Address) {
         self.push(Step::Churn(CHURN_RATE));
-        self.push(Step::Age(address, (0..=self.udns).collect()));
+        self.push(Step::ExpireRows(address, (0..=self.udns).collect()));
         self.ping(address);
         self.fail_over(address);
         self.push(Step::Churn(0));
-    }
-
-    /// Stops steering permanently. Then, for each address family, resolves a neighbour from a UDN,
-    /// fails it over and pings it from all networks.
-    fn stop_permanently(&mut self) {
-        use Address::{A4, A6, B4, B6, Gateway4, Gateway6};
-        let step = self.one_of(&STOP_STEPS);
-        if self.agent.after(step) == Agent::Dead {
-            self.fail_over_soon_after(step);
-            self.push(Step::Agent(AgentStep::Expire));
-        } else {
-            self.stop_agent_with(step);
-        }
-        let all_networks: Networks = (0..=self.udns).collect();
-        for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
-            let address = self.one_of(&family);
-            let first = self.other_host(address);
-            let udn = self.rng.u8(1..=self.udns);
-            self.push(Step::Move(address, Owner::plain(first)));
-            self.push(Step::Age(address, all_networks.clone()));
-            self.ping_from(address, [udn].into());
-            let second = self.other_host(address);
-            self.push(Step::Move(address, Owner::plain(second)));
-            self.push(Step::Send(address, second, Form::Announcement));
-            self.ping_from(address, all_networks.clone());
-        }
-    }
-
-    /// Disables the agent with `step`. As soon as steering should have stopped, fails over one
-    /// address per family and pings it from all networks.
-    fn fail_over_soon_after(&mut self, step: AgentStep) {
-        use Address::{A4, A6, Gateway4, Gateway6};
-        let all_networks: Networks = (0..=self.udns).collect();
-        let addresses = [[A4, Gateway4], [A6, Gateway6]].map(|family| self.one_of(&family));
-        for address in addresses {
-            let first = self.other_host(address);
-            self.push(Step::Move(address, Owner::plain(first)));
-            self.push(Step::Age(address, all_networks.clone()));
-            // Without rows of their own, the followers would just use the source's.
-            self.push(Step::Learn(address, all_networks.clone()));
-        }
-        self.stop_agent_with(step);
-        let seconds_until_steering_stops = match step {
-            AgentStep::Stop => 1,
-            AgentStep::LoseDatabase | AgentStep::LoseLock => 15,
-            _ => 5,
-        };
-        self.push(Step::Wait(seconds_until_steering_stops));
-        for address in addresses {
-            let second = self.other_host(address);
-            self.push(Step::Move(address, Owner::plain(second)));
-            self.push(Step::Send(address, second, Form::Announcement));
-        }
-        for address in addresses {
-            self.ping_from(address, all_networks.clone());
-        }
     }
 
     /// Adds a random episode. The width of each range below is that episode's weight.
@@ -393,8 +326,8 @@ impl Generator {
         match self.rng.u8(..124) {
             0..13 => self.ping(address),
             13..20 => self.fail_over_under_churn(address),
-            // Flooding hundreds of frames per second on a crowded bridge would saturate a CPU.
-            20..24 if self.crowd => self.fail_over(address),
+            // Flooding hundreds of frames per second to that many ports would saturate a CPU.
+            20..24 if self.has_large_localnet => self.fail_over(address),
             20..24 => {
                 let rate = self.one_of(&NOISE_RATES);
                 self.push(Step::Noise(rate));
@@ -420,7 +353,7 @@ impl Generator {
             }
             87..90 => {
                 let host = self.other_host(address);
-                self.push(Step::Send(address, host, Form::Probe));
+                self.push(Step::Send(address, host, FrameKind::Probe));
             }
             90..93 => self.push(Step::ReplaceFlows),
             93..100 => self.stop_agent(),
@@ -442,10 +375,10 @@ impl Generator {
     fn send_stray_request(&mut self, address: Address, owner: Owner) {
         self.ping(address);
         let host = self.other_host(address);
-        let form = self.one_of(&[Form::RequestForNode, Form::UnicastRequest]);
-        self.push(Step::Stray(address, host, form));
+        let form = self.one_of(&[FrameKind::RequestForNode, FrameKind::UnicastRequest]);
+        self.push(Step::SendAsNonOwner(address, host, form));
         self.ping(address);
-        self.push(Step::Send(address, owner.host, Form::Announcement));
+        self.push(Step::Send(address, owner.host, FrameKind::Announcement));
     }
 
     /// Makes a firewall start proxying an address that one network already uses, just before
@@ -459,7 +392,7 @@ impl Generator {
         self.ping_from(address, [udn].into());
         self.ping_from(address, [network, udn].into());
         self.push(Step::Leave(address, firewall));
-        self.push(Step::Send(address, owner.host, Form::Announcement));
+        self.push(Step::Send(address, owner.host, FrameKind::Announcement));
     }
 
     fn add_first_owner(&mut self, address: Address) {
@@ -496,11 +429,11 @@ impl Generator {
             networks.retain(|network| !active.contains(network));
             // A follower's row only outlives the source's if the agent sees traffic using it.
             if networks.contains(&SOURCE) {
-                self.push(Step::Talk(address, active, TALK_SECONDS));
+                self.push(Step::PingFor(address, active, LONG_PING_SECONDS));
             }
         }
         if !networks.is_empty() {
-            self.push(Step::Age(address, networks));
+            self.push(Step::ExpireRows(address, networks));
         }
         match self.rng.u8(..3) {
             0 => self.fail_over(address),
@@ -518,22 +451,8 @@ impl Generator {
         self.ping(address);
         let (leaving, remaining) = self.one_of(&[(first, second), (second, first)]);
         self.push(Step::Leave(address, leaving.host));
-        self.push(Step::Send(address, remaining.host, Form::Announcement));
+        self.push(Step::Send(address, remaining.host, FrameKind::Announcement));
         self.ping(address);
-    }
-
-    fn stop_agent(&mut self) {
-        if self.agent == Agent::Running {
-            let step = self.one_of(&STOP_STEPS);
-            self.stop_agent_with(step);
-        }
-    }
-
-    fn stop_agent_with(&mut self, step: AgentStep) {
-        self.push(Step::Agent(step));
-        if self.percent_chance(25) {
-            self.push(Step::ReplaceFlows);
-        }
     }
 
     /// Spends one to three age thresholds idle or sending traffic, so that OVN's timers fire.
@@ -544,7 +463,7 @@ impl Generator {
         let seconds = thresholds * SHORT_THRESHOLD + 2;
         let is_owned = !self.hosts.owners(address).is_empty();
         if is_owned && thresholds < 3 && self.percent_chance(60) {
-            self.push(Step::Talk(address, networks, seconds));
+            self.push(Step::PingFor(address, networks, seconds));
         } else {
             self.push(Step::Wait(seconds));
         }
@@ -552,48 +471,4 @@ impl Generator {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::twins::text::word;
-
-    #[test]
-    fn generation_is_deterministic() {
-        assert_eq!(generate(7), generate(7));
-        assert_ne!(generate(7), generate(8));
-    }
-
-    #[test]
-    fn histories_cover_all_steps_forms_and_owner_kinds() {
-        let text: String = (0..200)
-            .map(|seed| format!("{}\n", generate(seed)))
-            .collect();
-        let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
-                     virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
-                     noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
-                     agent freeze,agent lose-database,agent lose-lock,x2,x4,x20,1-20,stray a,stray gateway,proxy";
-        let words = steps.split(',').map(str::to_owned);
-        let forms = Form::value_variants().iter().map(word);
-        let addresses = Address::value_variants().iter().map(word);
-        for word in words.chain(forms).chain(addresses) {
-            assert!(text.matches(&word).count() >= 5, "{word}");
-        }
-    }
-
-    #[test]
-    fn histories_end_with_unexcused_ping_from_all_networks() {
-        for history in (0..200).map(generate) {
-            let last_agent_step = history
-                .steps
-                .iter()
-                .rfind(|step| matches!(step, Step::Agent(_)));
-            assert!(!matches!(
-                last_agent_step,
-                None | Some(Step::Agent(
-                    AgentStep::Kill | AgentStep::Freeze | AgentStep::Stop
-                ))
-            ));
-            let last = history.steps.last();
-            assert!(matches!(last, Some(Step::Ping(_, all, _)) if all.len() > history.udns.into()));
-        }
-    }
-}
+mod tests;

@@ -30,7 +30,7 @@ pub(super) struct StepContext<'a> {
     /// The run's directory, which holds the transcript and the older releases.
     pub(super) folder: &'a Path,
     /// Each node's inventory (one line per flow, port flag, pin and so on) before the first step.
-    pub(super) initial_inventories: Vec<BTreeSet<String>>,
+    pub(super) initial_snapshots: Vec<BTreeSet<String>>,
 }
 
 impl StepContext<'_> {

@@ -1,8 +1,8 @@
 //! Infers how ovnkube-node handles ARP and NDP by inspecting its flows. This varies between
 //! releases, and the release can change while the agent is running.
 //!
-//! ovnkube-node is the bridge's "manager", and a "sign" is a behaviour that one of its flows
-//! reveals. Its fan-out flow copies frames for the shared MAC to every router.
+//! ovnkube-node is the bridge's "manager". Its fan-out flow copies frames for the shared MAC to
+//! every router.
 
 use std::collections::BTreeSet;
 
@@ -24,27 +24,27 @@ pub(super) const HOST_NDP_PRIORITY: u16 = 102;
 
 /// An ovnkube-node behaviour that can be inferred from a single flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sign {
+pub(super) enum Behaviour {
     /// Frames for the shared MAC are sent to every router. This indicates that ovnkube-node has
     /// installed its full set of flows.
     FanOut,
     /// Like `FanOut`, but the VLAN tag is stripped before `NORMAL` because the host port is not an
     /// access port (up to v1.1).
-    FanOutWithoutTag,
+    FanOutStripsVlanTag,
     /// The flow assumes that no-flood is set on the followers' ports (after v1.3).
     NoFlood,
     /// Only IP traffic for the shared MAC is sent to conntrack (since v1.2). Earlier releases track
     /// all IPv6 from the uplink.
-    ConntrackByMac,
+    TracksOnlySharedMac,
     /// Table 1 outputs NA to each router, and does not rely on `FLOOD` (after v1.3).
     NaToEachRouter,
     /// NAs from the host are sent to `NORMAL` (since v1.1).
-    HostNaToNormal,
+    SendsHostNaToNormal,
 }
 
-impl Sign {
+impl Behaviour {
     const fn is_fan_out(self) -> bool {
-        matches!(self, Self::FanOut | Self::FanOutWithoutTag)
+        matches!(self, Self::FanOut | Self::FanOutStripsVlanTag)
     }
 
     fn from_flow(flow: &Flow) -> Option<Self> {
@@ -57,7 +57,7 @@ impl Sign {
         Some(match (flow.table, flow.priority) {
             (0, FAN_OUT_PRIORITY) if matches_destination_mac => {
                 if flow.actions.contains(&Action::PopVlan) {
-                    Self::FanOutWithoutTag
+                    Self::FanOutStripsVlanTag
                 } else {
                     Self::FanOut
                 }
@@ -67,8 +67,8 @@ impl Sign {
             {
                 Self::NoFlood
             }
-            (0, CONNTRACK_PRIORITY) if matches_destination_mac => Self::ConntrackByMac,
-            (0, HOST_NDP_PRIORITY) if is_na => Self::HostNaToNormal,
+            (0, CONNTRACK_PRIORITY) if matches_destination_mac => Self::TracksOnlySharedMac,
+            (0, HOST_NDP_PRIORITY) if is_na => Self::SendsHostNaToNormal,
             (1, UNTRACKED_PRIORITY) if is_na && has_output(flow) => Self::NaToEachRouter,
             _ => return None,
         })
@@ -78,38 +78,38 @@ impl Sign {
 /// How ovnkube-node handles ARP and NDP on a bridge, as inferred from its flows.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-pub struct ManagerSigns {
-    signs: BTreeSet<Sign>,
+pub struct ManagerBehaviours {
+    behaviours: BTreeSet<Behaviour>,
     /// The fan-out flow's output ports.
     fan_out_ports: BTreeSet<OfPort>,
 }
 
-impl ManagerSigns {
+impl ManagerBehaviours {
     /// Inspects `installed`, which must include ovnkube-node's flows for ARP, ICMPv6 and the shared
     /// MAC.
     #[must_use]
     pub fn from_flows(installed: &[InstalledFlow]) -> Self {
         let mut manager = Self::default();
         for InstalledFlow { flow, .. } in installed {
-            let Some(sign) = Sign::from_flow(flow) else {
+            let Some(behaviour) = Behaviour::from_flow(flow) else {
                 continue;
             };
-            if sign.is_fan_out() {
+            if behaviour.is_fan_out() {
                 manager.fan_out_ports.extend(outputs(flow));
             }
-            manager.signs.insert(sign);
+            manager.behaviours.insert(behaviour);
         }
         manager
     }
 
-    pub(super) fn has(&self, sign: Sign) -> bool {
-        self.signs.contains(&sign)
+    pub(super) fn has(&self, behaviour: Behaviour) -> bool {
+        self.behaviours.contains(&behaviour)
     }
 
     /// Whether ovnkube-node sets no-flood on the followers' ports itself.
     #[must_use]
     pub fn uses_no_flood(&self) -> bool {
-        self.has(Sign::NoFlood)
+        self.has(Behaviour::NoFlood)
     }
 
     /// Whether ovnkube-node relies on flooding to reach the routers. During its startup, both this
@@ -138,7 +138,7 @@ impl ManagerSigns {
     /// Returns the fan-out ports that do not belong to any router in `group`.
     #[doc(hidden)]
     #[must_use]
-    pub fn routers_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
+    pub fn fan_out_ports_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
         let router_ports: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();
         self.fan_out_ports
             .difference(&router_ports)
@@ -152,13 +152,13 @@ impl ManagerSigns {
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
         match event {
-            FlowEvent::Deleted(flow) => Sign::from_flow(flow).is_some(),
+            FlowEvent::Deleted(flow) => Behaviour::from_flow(flow).is_some(),
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
-                let Some(sign) = Sign::from_flow(flow) else {
+                let Some(behaviour) = Behaviour::from_flow(flow) else {
                     return false;
                 };
                 let has_new_port = || outputs(flow).any(|port| !self.fan_out_includes(port));
-                !self.has(sign) || (sign.is_fan_out() && has_new_port())
+                !self.has(behaviour) || (behaviour.is_fan_out() && has_new_port())
             }
             FlowEvent::Paused | FlowEvent::Resumed => false,
         }

@@ -5,7 +5,8 @@
 //! The *fan-out* copies ARP and NDP to every gateway router. The agent *steers* them to one router,
 //! the *source*, instead. The other routers are *followers*.
 
-use std::collections::BTreeMap;
+mod rows;
+
 use std::net::IpAddr;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,24 +17,22 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, History, Host, LabSize, Networks, Owner,
-    Step,
+    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, History, Host, LabSize, Networks,
+    Owner, Step,
 };
 use super::hosts::Hosts;
 use super::load::Threads;
 use super::meter::Bucket;
-use super::packets::Numbering;
+use super::packets::AddressPlan;
 use super::pods::{Pace, Pods};
 use super::record::{Observation, Record};
-use super::text::word;
+use super::text::value_name;
 use super::wire::{Noise, State, Wire};
-use crate::frames::Mac;
 use crate::lab::{
     AgentProcess, BRIDGE, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
     check_interrupted, wait_until,
 };
 use crate::rig::LockHolder;
-use crate::southbound::now;
 use crate::{redirects, vm};
 
 /// Timeout for the agent to start or exit, with headroom for a busy machine.
@@ -45,8 +44,8 @@ const QUIET: Duration = Duration::from_millis(130);
 const BUSY_QUIET: Duration = Duration::from_millis(750);
 /// Interval between announcements in a dispute. Stays within OVN's meter with three UDNs.
 const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of ports on a crowded localnet.
-const CROWD_PORTS: u16 = 300;
+/// Number of ports on the large localnet.
+const LARGE_LOCALNET_PORTS: u16 = 300;
 
 /// Whether a lab runs the agent, and in which mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -65,7 +64,7 @@ pub enum Mode {
 
 impl fmt::Display for Mode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&word(self))
+        f.pad(&value_name(self))
     }
 }
 
@@ -74,12 +73,12 @@ impl fmt::Display for Mode {
 pub struct Node {
     pub(super) mode: Mode,
     udns: u8,
-    /// Whether the bridge also has a localnet with [`CROWD_PORTS`] ports.
-    crowd: bool,
+    /// Whether the bridge also has a localnet with [`LARGE_LOCALNET_PORTS`] ports.
+    has_large_localnet: bool,
     /// The agent's state after the steps so far. It is also tracked on a lab without an agent.
     pub(super) agent_state: Agent,
     /// Whether the agent has run with the fan-out still in place during this history.
-    pub(super) has_observed: bool,
+    pub(super) has_run_without_steering: bool,
     /// The simulated flow manager started by a `churn` step.
     churn: Option<Manager>,
     /// The routers' `mac_binding_age_threshold`, in seconds.
@@ -89,7 +88,7 @@ pub struct Node {
     pub(super) lock_holder: Option<LockHolder>,
     started: Instant,
     /// Whether an agent has run since the last `cleanup`.
-    pub(super) needs_cleanup: bool,
+    pub(super) agent_has_run: bool,
     /// Whether the agent has steered during this history.
     pub(super) has_steered: bool,
     /// The service addresses used by this history.
@@ -111,7 +110,7 @@ impl Node {
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
         let size = LabSize {
             udns: DEFAULT_UDNS,
-            crowd: false,
+            has_large_localnet: false,
         };
         Self::with_size(version, Release::LATEST, mode, size)
     }
@@ -120,7 +119,10 @@ impl Node {
         version: OvnVersion,
         ovnkube: Release,
         mode: Mode,
-        LabSize { udns, crowd }: LabSize,
+        LabSize {
+            udns,
+            has_large_localnet,
+        }: LabSize,
     ) -> Result<Self> {
         let mut builder = Lab::builder()
             .version(version)
@@ -140,15 +142,15 @@ impl Node {
         let mut node = Self {
             mode,
             udns,
-            crowd,
+            has_large_localnet,
             agent_state: Agent::Absent,
-            has_observed: false,
+            has_run_without_steering: false,
             churn: None,
             threshold: DEFAULT_THRESHOLD,
             agent: None,
             lock_holder: None,
             started: Instant::now(),
-            needs_cleanup: false,
+            agent_has_run: false,
             has_steered: false,
             service_ips: Vec::new(),
             resolve_meter: Bucket::default(),
@@ -171,28 +173,29 @@ impl Node {
                 Ok(())
             })?;
         }
-        if crowd {
-            node.add_crowd()?;
+        if has_large_localnet {
+            node.add_large_localnet()?;
         }
         Ok(node)
     }
 
-    fn add_crowd(&mut self) -> Result<()> {
+    fn add_large_localnet(&mut self) -> Result<()> {
         // `FLOOD` order depends on a hash of the port numbers. Pin them so that the same routers
-        // follow the crowded localnet in both labs.
+        // come after the large localnet in both labs.
         for network in self.lab.networks() {
             let number = format!("ofport_request={}", 100 + network.0);
             self.lab
                 .vsctl(["set", "interface", &network.patch_port(), &number])?;
         }
-        self.lab.crowd_localnet(CROWD_PORTS, None)?;
+        self.lab
+            .add_localnet_with_ports(LARGE_LOCALNET_PORTS, None)?;
         Ok(())
     }
 
     pub(super) fn size(&self) -> LabSize {
         LabSize {
             udns: self.udns,
-            crowd: self.crowd,
+            has_large_localnet: self.has_large_localnet,
         }
     }
 
@@ -200,8 +203,8 @@ impl Node {
         self.udns
     }
 
-    pub(super) fn numbering(&self) -> Numbering {
-        self.wire.state().numbering
+    pub(super) fn address_plan(&self) -> AddressPlan {
+        self.wire.state().address_plan
     }
 
     pub(super) fn has_agent(&self) -> bool {
@@ -209,7 +212,7 @@ impl Node {
     }
 
     /// Runs a command, and returns its JSON output (or else its error text) and its exit code.
-    pub(super) fn json(&self, arguments: &[&str]) -> Result<(Value, usize)> {
+    pub(super) fn run_json(&self, arguments: &[&str]) -> Result<(Value, usize)> {
         let mut command = self.lab.neighsteer(arguments)?;
         command.envs(self.lab.shell_environment());
         let output = command.args(["--output", "json"]).output()?;
@@ -225,7 +228,7 @@ impl Node {
     /// Returns the number of packets dropped by OVN's meters, or 0 if the agent has not run with
     /// the fan-out in place.
     pub(super) fn fan_out_drops(&self) -> Result<u64> {
-        if !self.has_observed {
+        if !self.has_run_without_steering {
             return Ok(0);
         }
         let text = self
@@ -277,17 +280,17 @@ impl Node {
         self.agent = None;
         self.lock_holder = None;
         self.set_churn(0)?;
-        if mem::take(&mut self.needs_cleanup) {
+        if mem::take(&mut self.agent_has_run) {
             self.run("cleanup")?;
             // Don't let flags left behind by a buggy agent leak into the next history.
             self.lab.clear_no_flood()?;
         }
-        let numbering = self.wire.state().numbering.next();
+        let address_plan = self.wire.state().address_plan.next();
         self.service_ips = history
             .addresses()
             .into_iter()
             .filter(|address| address.is_service())
-            .map(|address| numbering.ip(address))
+            .map(|address| address_plan.ip(address))
             .collect();
         self.lab.set_flows_with_service(&self.service_ips)?;
         self.lab.withdraw_node_routes()?;
@@ -311,7 +314,7 @@ impl Node {
         }
 
         self.agent_state = Agent::Absent;
-        self.has_observed = false;
+        self.has_run_without_steering = false;
         self.has_steered = false;
         // Retry, because a late reply to a probe can recreate a row.
         wait_until(TIMEOUT, "the MAC bindings to be cleared", || {
@@ -324,7 +327,7 @@ impl Node {
             Ok(())
         })?;
         *self.wire.state() = State {
-            numbering,
+            address_plan,
             hosts: Hosts::new(history),
             ..State::default()
         };
@@ -335,11 +338,12 @@ impl Node {
     pub(super) fn step(&mut self, step: &Step, has_peer: bool) -> Result<Observation> {
         check_interrupted()?;
         let mut observation = Observation::default();
-        let numbering = self.wire.state().numbering;
+        let address_plan = self.wire.state().address_plan;
+        // A step's address may stand for a block of several IPs.
         let ips: Vec<_> = match step.address() {
             Some(address) => address
-                .members()
-                .map(|nth| numbering.member(address, nth).to_string())
+                .ip_indexes()
+                .map(|nth| address_plan.member(address, nth).to_string())
                 .collect(),
             None => Vec::new(),
         };
@@ -365,8 +369,8 @@ impl Node {
             Step::Agent(step) => self.agent_step(step, has_peer)?,
             Step::Churn(rate) => self.set_churn(rate)?,
             Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service_ips)?,
-            Step::Drain(address) => {
-                self.lab.import_node_route(numbering.ip(address))?;
+            Step::DrainNode(address) => {
+                self.lab.import_node_route(address_plan.ip(address))?;
                 self.wire.state().hosts.apply(step);
             }
             Step::Connect(address, ref networks, seconds) => {
@@ -377,24 +381,38 @@ impl Node {
                 // Time out between TCP retransmissions so that both labs send the same number of
                 // SYNs.
                 let timeout = Duration::from_millis(u64::from(seconds) * 1_000 + 500);
-                self.lab
-                    .connect_together(&networks, 1, numbering.destination(address), timeout)?;
+                self.lab.connect_together(
+                    &networks,
+                    1,
+                    address_plan.destination(address),
+                    timeout,
+                )?;
             }
-            Step::Send(address, host, form) => self.send(address, host, form)?,
-            Step::Stray(address, host, form) => {
-                let sender = self.wire.state().hosts.visible(Owner::plain(host));
+            Step::Send(address, host, frame_kind) => self.send(address, host, frame_kind)?,
+            Step::SendAsNonOwner(address, host, frame_kind) => {
+                let sender = self
+                    .wire
+                    .state()
+                    .hosts
+                    .seen_from_node(Owner::with_defaults(host));
                 self.wire
-                    .send(&numbering.unsolicited(address, sender, form))?;
+                    .send(&address_plan.unsolicited_frames(address, sender, frame_kind))?;
             }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
             Step::Noise(rate) => self.wire.state().noise = Noise::with_rate(rate),
             Step::Ping(address, ref networks, connections) => {
                 self.ping(address, networks, connections, Pace::PING, &mut observation)?;
             }
-            Step::Talk(address, ref networks, seconds) => {
-                self.ping(address, networks, 1, Pace::talk(seconds), &mut observation)?;
+            Step::PingFor(address, ref networks, seconds) => {
+                self.ping(
+                    address,
+                    networks,
+                    1,
+                    Pace::continuous(seconds),
+                    &mut observation,
+                )?;
             }
-            Step::Age(_, ref networks) => self.delete_rows(networks, &ips)?,
+            Step::ExpireRows(_, ref networks) => self.delete_rows(networks, &ips)?,
             Step::Learn(address, ref networks) => self.insert_rows(address, networks, &ips)?,
             Step::Wait(seconds) => thread::sleep(Duration::from_secs(seconds.into())),
         }
@@ -410,7 +428,7 @@ impl Node {
         self.resolve_meter.wait_until_full();
         observation.requests = mem::take(&mut self.wire.state().requests);
         observation.has_replied = mem::take(&mut self.wire.state().has_replied);
-        observation.on_demand = self.has_steered && self.mode == Mode::Asked;
+        observation.mirrors_on_demand = self.has_steered && self.mode == Mode::Asked;
         observation.shared_lookup = self.has_steered && self.mode == Mode::Auto;
         Ok(observation)
     }
@@ -434,17 +452,16 @@ impl Node {
         pace: Pace,
         observation: &mut Observation,
     ) -> Result<()> {
-        let agent_has_run = self.needs_cleanup;
-        if agent_has_run && address.is_peer() {
-            let ip = self.numbering().ip(address).to_string();
+        if self.agent_has_run && address.is_peer() {
+            let ip = self.address_plan().ip(address).to_string();
             let rows = self.lab.static_bindings()?;
             let row = rows.iter().find(|row| row.ip == ip);
             observation.static_mac = row.map(|row| row.mac.parse()).transpose()?;
         }
-        observation.redirected = agent_has_run && !redirects::flows(&self.lab)?.is_empty();
+        observation.redirected = self.agent_has_run && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
         let before = threads.stall_time();
-        let destinations = self.numbering().destinations(address);
+        let destinations = self.address_plan().destinations(address);
         observation.at = self.started.elapsed();
         observation.echoes = self.pods.ping(networks, &destinations, connections, pace)?;
         observation.stall = threads.stall_time().saturating_sub(before);
@@ -459,63 +476,18 @@ impl Node {
         Ok(())
     }
 
-    fn delete_rows(&self, networks: &Networks, ips: &[String]) -> Result<()> {
-        let deletions = external_ports(networks).flat_map(|port| {
-            ips.iter().map(move |ip| {
-                let conditions = json!([["logical_port", "==", port], ["ip", "==", ip]]);
-                json!({"op": "delete", "table": "MAC_Binding", "where": conditions})
-            })
-        });
-        self.lab.with_database(Daemon::Southbound, |database| {
-            database.transact(deletions.collect())
-        })?;
-        Ok(())
-    }
-
-    /// Binds each of `ips` to the owner's MAC on those routers that have no row for it yet.
-    fn insert_rows(&self, address: Address, networks: &Networks, ips: &[String]) -> Result<()> {
-        let Some(owner) = self.wire.state().hosts.responders(address).pop() else {
-            return Ok(());
-        };
-        let mac = owner.mac_for(address).to_string();
-        let insert_missing = || {
-            let rows = self.rows()?;
-            self.lab.with_database(Daemon::Southbound, |southbound| {
-                let mut inserts = Vec::new();
-                for port in external_ports(networks) {
-                    let filter = json!([["logical_port", "==", port]]);
-                    for binding in southbound.select("Port_Binding", filter, &["datapath"])? {
-                        let missing = ips
-                            .iter()
-                            .filter(|ip| !rows.contains_key(&(port.clone(), (*ip).clone())));
-                        inserts.extend(missing.map(|ip| {
-                            let row = json!({"logical_port": port, "datapath": binding["datapath"],
-                                "ip": ip, "mac": mac, "timestamp": now()});
-                            json!({"op": "insert", "table": "MAC_Binding", "row": row})
-                        }));
-                    }
-                }
-                southbound.transact(inserts)
-            })?;
-            anyhow::Ok(self.lab.sync()?)
-        };
-        // Retry, because the transaction fails if the agent inserts one of these rows concurrently.
-        wait_until(
-            TIMEOUT,
-            format_args!("the rows for {address} to be inserted"),
-            insert_missing,
-        )?;
-        Ok(())
-    }
-
-    fn send(&self, address: Address, host: Host, form: Form) -> Result<()> {
+    fn send(&self, address: Address, host: Host, frame_kind: FrameKind) -> Result<()> {
         let state = self.wire.state();
-        let owner = match form {
-            Form::Probe => Some(Owner::plain(host)),
+        let owner = match frame_kind {
+            FrameKind::Probe => Some(Owner::with_defaults(host)),
             _ => state.hosts.owner(address, host),
         };
-        let owner = owner.map(|owner| state.hosts.visible(owner));
-        let frames = owner.map(|owner| state.numbering.unsolicited(address, owner, form));
+        let owner = owner.map(|owner| state.hosts.seen_from_node(owner));
+        let frames = owner.map(|owner| {
+            state
+                .address_plan
+                .unsolicited_frames(address, owner, frame_kind)
+        });
         drop(state);
         self.wire.send(&frames.unwrap_or_default())
     }
@@ -523,14 +495,14 @@ impl Node {
     /// Makes `other` and the owner announce the address alternately, ending with the owner.
     fn dispute(&self, address: Address, other: Host, seconds: u8) -> Result<()> {
         let state = self.wire.state();
-        let numbering = state.numbering;
+        let address_plan = state.address_plan;
         let owner = state.hosts.owners(address).first().copied();
         drop(state);
         let Some(owner) = owner else {
             return Ok(());
         };
         // At `DISPUTE_INTERVAL`, each host announces twice per second.
-        let claimants = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
+        let claimants = [Owner::with_defaults(other), owner].repeat(2 * usize::from(seconds));
         for (index, &claimant) in claimants.iter().enumerate() {
             thread::sleep(DISPUTE_INTERVAL);
             // OVN ignores an announcement that matches its current flows, even if an update to them
@@ -539,20 +511,14 @@ impl Node {
             if is_last {
                 self.settle()?;
             }
-            let claimant = self.wire.state().hosts.visible(claimant);
-            self.wire
-                .send(&numbering.unsolicited(address, claimant, Form::Announcement))?;
+            let claimant = self.wire.state().hosts.seen_from_node(claimant);
+            self.wire.send(&address_plan.unsolicited_frames(
+                address,
+                claimant,
+                FrameKind::Announcement,
+            ))?;
         }
         Ok(())
-    }
-
-    /// All `MAC_Binding` rows, by port and address.
-    fn rows(&self) -> Result<BTreeMap<(String, String), Mac>> {
-        self.lab
-            .all_mac_bindings()?
-            .into_iter()
-            .map(|row| Ok(((row.logical_port, row.ip), row.mac.parse()?)))
-            .collect()
     }
 
     fn threads(&self) -> Threads {
@@ -587,11 +553,4 @@ impl Node {
         }
         bail!("the MAC bindings keep changing: {rows:?}")
     }
-}
-
-/// Returns the external router port for each network.
-fn external_ports(networks: &Networks) -> impl Iterator<Item = String> {
-    networks
-        .iter()
-        .map(|network| Network((*network).into()).external_port())
 }

@@ -5,32 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     openflow::{Flow, FlowEvent, FlowKey, Match, Port, PortEvent, Protocol},
-    plan::{BridgePlan, COOKIE, ManagerSigns, StaticFdb},
+    plan::{BridgePlan, COOKIE, ManagerBehaviours, StaticFdb},
 };
 
 /// The repairs needed after a batch of flow and port events: flows to restore, or a full
 /// comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Damage {
+pub(super) struct PendingRepairs {
     /// Our flows that were deleted or modified and have not been restored.
-    pub(super) lost: BTreeMap<FlowKey, Flow>,
+    pub(super) missing_flows: BTreeMap<FlowKey, Flow>,
     /// How many times one of the planned flows was deleted or changed.
-    pub(super) losses: u64,
+    pub(super) loss_count: u64,
     /// Whether the whole bridge must be compared with its plan.
     pub(super) needs_comparison: bool,
     /// Whether another program changed a flow on which ours depend.
-    pub(super) dependencies_changed: bool,
+    pub(super) is_plan_outdated: bool,
 }
 
-impl Damage {
-    /// Whether no flow needs restoring and no comparison is needed. Ignores `dependencies_changed`.
+impl PendingRepairs {
+    /// Whether no flow needs restoring and no comparison is needed. Ignores `is_plan_outdated`.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {
-        self.lost.is_empty() && !self.needs_comparison
+        self.missing_flows.is_empty() && !self.needs_comparison
     }
 
-    /// Records the effect of a flow event on the `wanted` flows. Events from our own writes cause
-    /// no damage.
+    /// Records the effect of a flow event on the `wanted` flows. Events from our own writes need
+    /// no repair.
     pub(super) fn record_flow_event(
         &mut self,
         wanted: &BTreeMap<FlowKey, Flow>,
@@ -51,12 +51,12 @@ impl Damage {
                 match wanted.get(&key) {
                     // A foreign flow replaced ours; restoring ours would overwrite it.
                     Some(ours) if flow.cookie != ours.cookie => {
-                        self.lost.remove(&key);
+                        self.missing_flows.remove(&key);
                         self.needs_comparison = true;
                     }
                     Some(ours) if flow.actions != ours.actions => self.mark_lost(key, ours),
                     Some(_) => {
-                        self.lost.remove(&key);
+                        self.missing_flows.remove(&key);
                     }
                     // An unplanned flow with our cookie must be deleted.
                     None => self.needs_comparison |= flow.cookie == COOKIE,
@@ -68,27 +68,27 @@ impl Damage {
         }
     }
 
-    /// Sets `dependencies_changed` if the event affects a service address or indicates a different
+    /// Sets `is_plan_outdated` if the event affects a service address or indicates a different
     /// ovnkube-node release.
-    pub(super) fn check_dependencies(
+    pub(super) fn check_for_outdated_plan(
         &mut self,
         plan: &BridgePlan,
-        manager: &ManagerSigns,
+        manager: &ManagerBehaviours,
         event: &FlowEvent,
     ) {
-        self.dependencies_changed |= manager.is_outdated_by(event);
+        self.is_plan_outdated |= manager.is_outdated_by(event);
         if let FlowEvent::Added(flow) | FlowEvent::Modified(flow) | FlowEvent::Deleted(flow) = event
         {
-            self.dependencies_changed |= plan.services.is_some_and(|scope| scope.depends_on(flow));
+            self.is_plan_outdated |= plan.services.is_some_and(|scope| scope.depends_on(flow));
         }
     }
 
     fn mark_lost(&mut self, key: FlowKey, ours: &Flow) {
         // A flow that is built to survive ovnkube-node's syncs is installed as two entries. Each
         // produces an event, so only count the first.
-        let is_new = self.lost.insert(key, ours.clone()).is_none();
+        let is_new = self.missing_flows.insert(key, ours.clone()).is_none();
         if is_new && ours.cookie == COOKIE {
-            self.losses += 1;
+            self.loss_count += 1;
         }
     }
 
@@ -98,10 +98,8 @@ impl Damage {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
                 // A recreated port has lost its static FDB entry.
-                let points_to_port = |fdb: &StaticFdb| {
-                    let target_port = fdb.leads_to;
-                    target_port == Port::Number(port.ofport)
-                };
+                let points_to_port =
+                    |fdb: &StaticFdb| fdb.openflow_port() == Port::Number(port.ofport);
                 let lost_fdb_entry = matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(points_to_port);
                 let must_flood = plan.flood.contains(&port.ofport);
@@ -159,19 +157,19 @@ mod tests {
         [(flow(OURS).key(), flow(OURS))].into()
     }
 
-    fn damage_after(events: &[FlowEvent]) -> Damage {
-        let mut damage = Damage::default();
+    fn repairs_after(events: &[FlowEvent]) -> PendingRepairs {
+        let mut repairs = PendingRepairs::default();
         for event in events {
-            damage.record_flow_event(&wanted(), event);
+            repairs.record_flow_event(&wanted(), event);
         }
-        damage
+        repairs
     }
 
     #[test]
     fn our_own_writes_cause_no_damage() {
         let old = flow(&OURS.replace("in_port=1", "in_port=9"));
-        let damage = damage_after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
-        assert!(damage.is_empty(), "{damage:?}");
+        let repairs = repairs_after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
+        assert!(repairs.is_empty(), "{repairs:?}");
     }
 
     #[test]
@@ -182,34 +180,35 @@ mod tests {
             FlowEvent::Modified(changed.clone()),
             FlowEvent::Deleted(changed),
         ] {
-            let damage = damage_after(std::slice::from_ref(&event));
+            let repairs = repairs_after(std::slice::from_ref(&event));
             assert_eq!(
-                damage.lost.values().collect::<Vec<_>>(),
+                repairs.missing_flows.values().collect::<Vec<_>>(),
                 [&flow(OURS)],
                 "{event:?}"
             );
-            assert_eq!((damage.losses, damage.needs_comparison), (1, false));
+            assert_eq!((repairs.loss_count, repairs.needs_comparison), (1, false));
         }
     }
 
     #[test]
     fn readded_flow_is_counted_but_not_restored() {
-        let damage = damage_after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
-        assert!(damage.is_empty());
-        assert_eq!(damage.losses, 1);
+        let repairs =
+            repairs_after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
+        assert!(repairs.is_empty());
+        assert_eq!(repairs.loss_count, 1);
     }
 
     #[test]
     fn conflicting_foreign_flow_triggers_comparison() {
         let theirs = flow(&OURS.replace("0x6e65696768737472", "0xdeff105"));
-        let damage = damage_after(&[
+        let repairs = repairs_after(&[
             FlowEvent::Deleted(flow(OURS)),
             FlowEvent::Added(theirs.clone()),
         ]);
-        assert!(damage.lost.is_empty() && damage.needs_comparison);
-        assert!(damage_after(&[FlowEvent::Modified(theirs.clone())]).needs_comparison);
+        assert!(repairs.missing_flows.is_empty() && repairs.needs_comparison);
+        assert!(repairs_after(&[FlowEvent::Modified(theirs.clone())]).needs_comparison);
         assert!(
-            damage_after(&[FlowEvent::Deleted(theirs)]).needs_comparison,
+            repairs_after(&[FlowEvent::Deleted(theirs)]).needs_comparison,
             "steering may resume once the foreign flow is gone"
         );
     }
@@ -217,14 +216,15 @@ mod tests {
     #[test]
     fn unrelated_foreign_flows_are_ignored() {
         let theirs = flow("cookie=0xdeff105, priority=11, table=0, in_port=1, arp, actions=NORMAL");
-        let damage = damage_after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
-        assert!(damage.is_empty());
+        let repairs =
+            repairs_after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
+        assert!(repairs.is_empty());
     }
 
     #[test]
     fn resumed_monitor_triggers_full_comparison() {
-        assert!(damage_after(&[FlowEvent::Paused]).is_empty());
-        assert!(damage_after(&[FlowEvent::Resumed]).needs_comparison);
+        assert!(repairs_after(&[FlowEvent::Paused]).is_empty());
+        assert!(repairs_after(&[FlowEvent::Resumed]).needs_comparison);
     }
 
     #[test]
@@ -239,8 +239,8 @@ mod tests {
             ..BridgePlan::empty(&"br-ex".into())
         };
         let needs_comparison = |port, no_flood| {
-            let mut damage = Damage::default();
-            damage.record_port_event(
+            let mut repairs = PendingRepairs::default();
+            repairs.record_port_event(
                 &plan,
                 &PortEvent::Modified(PortDescription {
                     ofport: number(port),
@@ -248,7 +248,7 @@ mod tests {
                     no_flood,
                 }),
             );
-            damage.needs_comparison
+            repairs.needs_comparison
         };
         for no_flood in [false, true] {
             assert_eq!(needs_comparison(follower, no_flood), !no_flood);
@@ -259,9 +259,9 @@ mod tests {
     }
 
     #[test]
-    fn cover_matches_planned_protocols_or_all_flows() {
+    fn covering_matches_select_planned_protocols_or_all_flows() {
         let arp = flow(OURS);
-        let validation = flow("priority=9, table=0, in_port=3, actions=drop");
+        let any_protocol = flow("priority=9, table=0, in_port=3, actions=drop");
         let matches_for = |flows| {
             covering_matches(&BridgePlan {
                 flows,
@@ -272,6 +272,6 @@ mod tests {
             matches_for(vec![arp.clone()]),
             [flow("arp, actions=drop").matches]
         );
-        assert_eq!(matches_for(vec![arp, validation]), [Match::default()]);
+        assert_eq!(matches_for(vec![arp, any_protocol]), [Match::default()]);
     }
 }

@@ -27,7 +27,7 @@ fn assert_northd_survives_removals(before_removal: impl Fn(&Lab, Network)) {
     for (id, last_octet) in (1..UDNS).zip(1u8..) {
         let mac = Mac([0x02, 0xdd, 0, 0, 0, last_octet]);
         nodes.peers[0].set_mac(mac).unwrap();
-        nodes.manifests.put(&nodes.peers[0]).unwrap();
+        nodes.manifests.write_peer(&nodes.peers[0]).unwrap();
         before_removal(&nodes.rig.lab, Network(id));
         // This blocks until northd and ovn-controller have processed the removal.
         nodes.rig.lab.remove_udn(id).unwrap();
@@ -111,7 +111,7 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
             // The recreated port has no rows yet, while all other ports get the new MAC.
             let mac = Mac([0x02, 0xee, 0, 0, 0, last_octet]);
             nodes.peers[0].set_mac(mac).unwrap();
-            nodes.manifests.put(&nodes.peers[0]).unwrap();
+            nodes.manifests.write_peer(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
             let mut rows_on_other_ports = nodes.expected_rows();
             rows_on_other_ports.retain(|(row_port, ..)| *row_port != port);

@@ -1,0 +1,85 @@
+//! Tests that the agent reports a bridge that is near or over the resubmit limit of Open vSwitch.
+
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    lab::{BRIDGE, FlowSet, Lab, Release, wait_until},
+};
+
+use crate::{
+    HTTP,
+    alerts::assert_alert_fires,
+    faults::Mode,
+    node_checks::{assert_prints, start_v1_3_node, status},
+    open_incidents,
+    rig::{Rig, TIMEOUT},
+};
+
+#[test]
+fn crowded_localnet_is_reported_per_vlan() {
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
+    for (vlan, key) in [
+        (Some(200), "lookup-limit localnet on VLAN 200"),
+        (None, "lookup-limit localnet"),
+    ] {
+        let network = rig
+            .lab
+            .add_localnet_with_ports(300, vlan)
+            .unwrap()
+            .network();
+        let expected = format!(
+            "localnet networks {}",
+            network.trim_start_matches("cluster_udn_")
+        );
+        wait_until(TIMEOUT * 3, key, || {
+            if open_incidents(&rig).contains(&key.to_owned()) {
+                Ok(())
+            } else {
+                let (_, text) = status(&rig);
+                Err(text)
+            }
+        })
+        .unwrap();
+        let (_, text) = status(&rig);
+        assert!(
+            text.contains(&expected) && text.contains("steering does not fix"),
+            "{text}"
+        );
+        assert_prints(&rig, &["audit"], EXIT_FAULT, &expected);
+        assert_prints(
+            &rig,
+            &["audit"],
+            EXIT_FAULT,
+            "4096 resubmits; steering does not fix",
+        );
+    }
+    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
+}
+
+#[test]
+fn warning_precedes_resubmit_limit() {
+    let mut rig = Rig::new(Lab::builder().release(Release::V1_3).udns(5));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&["--http", HTTP]);
+    let networks_left = rig.wait_for_status("the number of networks that still fit", |status| {
+        status["resubmits"][BRIDGE]["networks_left"].as_u64()
+    });
+    let (_, text) = status(&rig);
+    assert!(!text.contains("near the resubmit limit"));
+
+    // UDNs 1 to 5 exist. Add 90% of the networks that still fit.
+    for id in 6..6 + u16::try_from(networks_left * 9 / 10).unwrap() {
+        rig.lab.add_udn(id).unwrap();
+    }
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_until(TIMEOUT * 3, "`status` to succeed with a warning", || {
+        let (is_healthy, text) = status(&rig);
+        if is_healthy && text.contains("warning: bridge br-ex is near the resubmit limit") {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    })
+    .unwrap();
+    assert_alert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
+    assert_prints(&rig, &["doctor"], EXIT_OK, "turn steering on");
+}
