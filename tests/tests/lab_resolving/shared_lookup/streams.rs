@@ -71,6 +71,7 @@ fn datagrams_lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mu
                 client.send_to(&[0], server.local_addr().unwrap()).unwrap();
                 missing += 1;
             }
+            // Pace the stream at a steady rate.
             thread::sleep(SEND_INTERVAL);
             missing -= echo_and_count_replies();
         }
