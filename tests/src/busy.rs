@@ -228,16 +228,14 @@ pub fn assert_few_revalidations(builder: Builder) {
     let phases = node.measure(phase_seconds).unwrap();
     println!("{phases:?}");
     // The limits allow for OVN-Kubernetes' periodic flow syncs. Each tries and fails to delete our
-    // flows, which still registers as a flow table change.
+    // flows, which still registers as a flow table change. OVN also learns the pod's MAC once.
+    // ovs-vswitchd's log shows which client has changed flows, and whether ovs-vswitchd has
+    // stalled. A stall of over 2 s expires the resolver's lease, which is a change too.
     assert!(
-        phases.steady.revalidations <= 3,
-        "{phases:?}\n{}",
-        agent.log()
-    );
-    assert!(
-        phases.contacts.revalidations <= 11,
-        "{phases:?}\n{}",
-        agent.log()
+        phases.steady.revalidations <= 3 && phases.contacts.revalidations <= 11,
+        "too many revalidations: {phases:?}\n{}\n{}",
+        agent.log(),
+        rig.lab.daemon_log(Daemon::Vswitchd).unwrap()
     );
 
     // With the shared lookup, UDN routers use the default network's rows and need no copies.
