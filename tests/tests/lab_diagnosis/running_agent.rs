@@ -61,6 +61,11 @@ fn commands_inherit_agent_settings_unless_overridden() {
             "a reply would reach",
             "its replies",
         ),
+        (
+            "why tenant-1 172.18.0.1 --passive",
+            "after that router sends a request",
+            "they also reach",
+        ),
         // The report says what happens to flooding, not just that flags are "restored".
         ("cleanup --dry-run", "flooding turned on again", "restored"),
     ] {

@@ -284,7 +284,7 @@ impl Evidence<'_> {
             _ if reaches_router => format!("its replies reach {router}"),
             Steering::Ours if reaches_source => {
                 format!(
-                    "its replies reach {source}, and they also reach {router} after it sends a request"
+                    "its replies reach {source}, and also {router} after that router sends a request"
                 )
             }
             Steering::Theirs
