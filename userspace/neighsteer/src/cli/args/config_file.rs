@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, ensure};
-use clap::{Arg, Command, error::ErrorKind};
+use clap::{Arg, ArgAction, Command, error::ErrorKind};
 
 use super::spelling;
 use crate::plain_file;
@@ -119,6 +119,9 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     let mut values = BTreeMap::new();
     for (key, value) in table {
         match parse_setting(&key, &value, &agent) {
+            // An empty array would remove the default of a flag that needs a value. It counts as
+            // not set, like an empty variable.
+            Ok((name, raw_values)) if raw_values.is_empty() && !is_list(name, &agent) => {}
             Ok((name, raw_values)) => {
                 if values.insert(name.to_owned(), raw_values).is_some() {
                     errors.push(format!("{name} is set twice, in different spellings"));
@@ -129,6 +132,13 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     }
     ensure!(errors.is_empty(), "{}", errors.join("; "));
     Ok(values)
+}
+
+/// Returns whether the setting `name` takes any number of values.
+fn is_list(name: &str, agent: &Command) -> bool {
+    agent
+        .get_arguments()
+        .any(|flag| flag.get_long() == Some(name) && matches!(flag.get_action(), ArgAction::Append))
 }
 
 /// Formats a TOML error on one line. File contents are never quoted, in case `--config`
@@ -299,6 +309,28 @@ mod tests {
         assert!(!cleanup.get_flag("keep_rows"));
         let directory = cleanup.get_one::<std::path::PathBuf>("state_dir");
         assert_eq!(directory, Some(&"/x".into()));
+    }
+
+    #[test]
+    fn empty_array_leaves_any_setting_at_its_default() {
+        let settings_from = |text: &str| {
+            let file = ConfigFile {
+                values: parse_config(text).unwrap(),
+                ..ConfigFile::default()
+            };
+            let matches = file
+                .apply_as_defaults(Cli::command())
+                .get_matches_from(["neighsteer", "agent"]);
+            let agent = matches.subcommand_matches("agent").unwrap();
+            let settings =
+                <AgentSettings as clap::FromArgMatches>::from_arg_matches(agent).unwrap();
+            format!("{settings:?}")
+        };
+        let defaults = settings_from("");
+        let flags = <AgentSettings as clap::Args>::augment_args(Command::new("agent"));
+        for name in flags.get_arguments().filter_map(Arg::get_long) {
+            assert_eq!(settings_from(&format!("{name} = []")), defaults, "{name}");
+        }
     }
 
     #[test]
