@@ -53,7 +53,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     expect_output(
         EXIT_OK,
         &[
-            "after it sends a request",
+            "after that router sends a request",
             "probe has created the binding of",
         ],
         || {
@@ -220,7 +220,7 @@ fn why_checks_that_agent_requests_reach_uplink() {
         &rig,
         "tenant-1 172.18.0.9 --passive",
         EXIT_OK,
-        &["after it sends a request"],
+        &["after that router sends a request"],
     );
 
     let uplink = rig.lab.openflow_ports().unwrap()[&rig.lab.uplink()].to_string();
