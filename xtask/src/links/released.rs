@@ -3,40 +3,51 @@
 //! Never remove an entry, since those versions will keep printing it. If the content moves, leave a
 //! heading behind that links to the new location.
 
-const PAGES: [&str; 5] = [
+const PAGES: [&str; 7] = [
     "docs/cluster.md#rights",
     "docs/dpu.md",
+    "docs/install.md#do-i-have-this-problem",
     "docs/operating.md#a-tenant-that-scans",
     "docs/operating.md#from-observing-to-steering",
+    "docs/reference/performance.md#cost-at-rest",
     "docs/rollout.md#upgrade-and-removal",
 ];
 
 /// Anchors on the troubleshooting page: incident causes first, then alerts.
-const TROUBLESHOOTING: [&str; 24] = [
+const TROUBLESHOOTING: [&str; 33] = [
     "address-disputed",
     "answer-lost",
     "bfd-down",
     "binding-table-grows",
+    "daemon-down",
     "flood",
     "forwarding-table-full",
+    "frames-dropped",
     "kernel-table-full",
     "lookup-limit",
     "mac-moves",
     "mirror-full",
     "no-answer",
     "no-carrier",
+    "no-flood",
     "node-address-taken",
     "not-learnt",
+    "not-mirrored",
     "old-mac",
+    "port-missing",
     "rate-limit",
     "scan",
     "silent-host",
+    "stale-flows",
     "neighsteercontended",
     "neighsteerdisconnected",
     "neighsteermirrorlags",
+    "neighsteernearresubmitlimit",
+    "neighsteerneedssteering",
     "neighsteernotattached",
     "neighsteernotconverged",
     "neighsteersilent",
+    "neighsteersuspended",
 ];
 
 /// Returns all these links, relative to the repository root.
