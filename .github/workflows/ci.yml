@@ -1,4 +1,4 @@
-# Runs the quick checks, and then .ci/run.
+# Runs the parts of the gate, .ci/run, as parallel jobs. Each week and on request, runs .ci/full.
 # `cargo xtask lint workflows` checks this file with actionlint, but it has not run on GitHub yet.
 name: CI
 
@@ -6,38 +6,40 @@ on:
   pull_request:
   push:
     branches: [main]
+  schedule:
+    - cron: "17 2 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
-  # The checks that need no privileges and no daemon, so that a pull request gets a first result soon.
-  quick:
+  # What a new contributor types first, without root and without xtask.
+  cargo:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container:
-      image: rust:1.95-bookworm
-      options: --init
     env:
       CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Let root read the runner's clone
-        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt
-      - run: cargo xtask lint fmt paths objects links clippy
-      - run: cargo test --workspace --locked --lib
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
+      - run: cargo +1.95 test --locked
 
   ci:
-    needs: quick
+    strategy:
+      fail-fast: false
+      matrix:
+        script: >-
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
+          && '["run lint", "run unit,doc,pure,kernel", "run lab", "run vm"]' || '["full"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: ${{ matrix.script == 'full' && 360 || 90 }}
     # .ci/run needs Debian and root. The tests make namespaces and mounts, and load eBPF programs.
     container:
       image: rust:1.95-bookworm
@@ -68,6 +70,12 @@ jobs:
           path: |
             /usr/local/cargo/registry
             ~/.cache/neighsteer
-          key: ci-${{ hashFiles('Cargo.lock', 'xtask/src/setup/*.rs') }}
-          restore-keys: ci-
-      - run: .ci/run
+          key: ci-${{ strategy.job-index }}-${{ hashFiles('Cargo.lock', 'xtask/src/setup/*.rs') }}
+          restore-keys: ci-${{ strategy.job-index }}-
+      - name: Keep the gate on a copy of Debian sid with which it has passed
+        if: matrix.script == 'run lab' || matrix.script == 'run vm'
+        uses: actions/cache@v4
+        with:
+          path: target/trees/sid
+          key: sid-${{ strategy.job-index }}-${{ hashFiles('xtask/src/setup/trees.rs') }}
+      - run: .ci/${{ matrix.script }}

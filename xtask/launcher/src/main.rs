@@ -45,7 +45,8 @@ fn command() -> Result<Command, Vec<String>> {
     let args: Vec<_> = args.iter().map(String::as_str).collect();
     let needs = Prerequisites::for_command(&args);
     let command_line = format!("cargo xtask {}", args.join(" "));
-    if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
+    let needs_linux = needs.debian == Debian::Required || args.first() == Some(&"test");
+    if needs_linux && !cfg!(target_os = "linux") {
         return Err(vec![format!(
             "`{command_line}` needs Linux: run it in a virtual machine"
         )]);

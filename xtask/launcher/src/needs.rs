@@ -51,10 +51,8 @@ impl Prerequisites {
             // Even `--help` needs Debian here, because the lab binary prints it.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
             _ if wants_help => (false, Debian::NotNeeded),
-            ["test", ..] => {
-                let requires_root = has_any(&["--plain", "--all-tiers"]) || has_root_tier(&words);
-                (requires_root, Debian::Required)
-            }
+            ["test", ..] if has_any(&["--plain", "--all-tiers"]) => (true, Debian::Required),
+            ["test", ..] => return Self::for_tiers(&words),
             ["setup" | "vm", ..] => (false, Debian::Required),
             ["package", ..] if has_any(&LOCAL_OPTIONS) => {
                 (has_any(&["--install"]), Debian::NotNeeded)
@@ -65,25 +63,33 @@ impl Prerequisites {
             }
             _ => (false, Debian::NotNeeded),
         };
-        let is_test = words.first() == Some(&"test");
         let root = if requires_root {
             Root::Required
-        } else if is_test && !wants_help && !has_any(&["--tier"]) {
-            Root::Preferred
         } else {
             Root::NotNeeded
         };
         Self { root, debian }
     }
-}
 
-/// Whether a `--tier` option selects a tier (a group of tests) that needs root.
-fn has_root_tier(words: &[&str]) -> bool {
-    let adjacent_words = words.iter().zip(words.iter().skip(1));
-    adjacent_words
-        .filter(|(option, _)| **option == "--tier")
-        .flat_map(|(_, list)| list.split(','))
-        .any(|tier| ["kernel", "smoke", "lab", "newest"].contains(&tier))
+    /// Returns the prerequisites of the tiers (groups of tests) that `--tier` selects.
+    fn for_tiers(words: &[&str]) -> Self {
+        let adjacent_words = words.iter().zip(words.iter().skip(1));
+        let tiers: Vec<_> = adjacent_words
+            .filter(|(option, _)| **option == "--tier")
+            .flat_map(|(_, list)| list.split(','))
+            .collect();
+        let has_any = |names: &[&str]| tiers.iter().any(|tier| names.contains(tier));
+        let (root, debian) = if tiers.is_empty() {
+            (Root::Preferred, Debian::Preferred)
+        } else if has_any(&["kernel", "smoke", "lab", "newest"]) {
+            (Root::Required, Debian::Required)
+        } else if has_any(&["pure", "vm"]) {
+            (Root::NotNeeded, Debian::Required)
+        } else {
+            (Root::NotNeeded, Debian::NotNeeded)
+        };
+        Self { root, debian }
+    }
 }
 
 #[cfg(test)]
@@ -95,7 +101,8 @@ mod tests {
         for (line, root, debian) in [
             ("demo --udns 5", Root::Required, Debian::Required),
             ("demo --help", Root::NotNeeded, Debian::Required),
-            ("test", Root::Preferred, Debian::Required),
+            ("test", Root::Preferred, Debian::Preferred),
+            ("test --tier unit,doc", Root::NotNeeded, Debian::NotNeeded),
             ("test --all-tiers", Root::Required, Debian::Required),
             ("test -h", Root::NotNeeded, Debian::NotNeeded),
             (

@@ -9,7 +9,7 @@ pub(crate) const MISSING_PRIVILEGES_ENV: &str = "XTASK_MISSING_PRIVILEGES";
 pub(crate) const UNPRIVILEGED_HINT: &str = "\
 These commands need no privileges:
   cargo run --package neighsteer-kubectl --bin kubectl-neighsteer -- check --from tests/sample   # the verdict on a sample must-gather
-  cargo test --workspace --lib                                                                   # the unit tests";
+  cargo test                                                                                     # the unit tests";
 
 /// The capabilities a lab requires, as (bit number, name) pairs.
 const CAPABILITIES: [(u8, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];

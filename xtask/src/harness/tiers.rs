@@ -19,8 +19,7 @@ pub(crate) enum Tier {
     Lab,
     /// The steering, mirroring and incident lab tests, rerun on OVN from Debian sid
     Newest,
-    /// The kernel tier and the Open vSwitch kernel datapath tests (vm_*), run in VMs with other
-    /// kernels
+    /// The kernel tier and the Open vSwitch kernel datapath tests (vm_*), in a VM with Linux 6.1
     Vm,
 }
 

@@ -42,9 +42,6 @@ const EXCLUDED_DIRS: [&str; 6] = [
     "net/mac80211",
 ];
 
-/// The first Linux release with TCX, which attaches eBPF programs without a clsact qdisc.
-const FIRST_TCX_VERSION: (u32, u32) = (6, 6);
-
 /// The kernels to test on, in execution order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kernel {
@@ -57,18 +54,6 @@ pub(crate) enum Kernel {
 }
 
 impl Kernel {
-    /// Returns `true` if this kernel and the host both use TCX, in which case eBPF-only tests
-    /// behave the same on both.
-    pub(crate) fn attaches_like_host(self) -> bool {
-        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let mut numbers = release
-            .split(['.', '-'])
-            .map_while(|number| number.parse().ok());
-        let host_version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
-        self == Self::V6_12
-            && host_version.is_some_and(|host_version| host_version >= FIRST_TCX_VERSION)
-    }
-
     fn suite(self) -> &'static str {
         match self {
             Self::V6_1 => "bookworm",

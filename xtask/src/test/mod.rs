@@ -23,10 +23,11 @@ use crate::{
     arm64, build_ebpf, exec,
     harness::{Counts, Tier, seed},
     setup::{
+        self,
         fresh::{self, Release},
         kernels::Kernel,
     },
-    vm::{Coverage, Machines},
+    vm::Machines,
     workspace::Workspace,
 };
 
@@ -42,8 +43,8 @@ pub(crate) struct Args {
     /// Run only these tiers [default: unit, doc, pure, and with root also kernel and smoke]
     #[arg(long, value_enum, value_delimiter = ',')]
     tier: Vec<Tier>,
-    /// Run every tier, and the classifier on arm64. This installs a second compiler and emulates
-    /// virtual machines
+    /// Run every tier, on every OVN and kernel, and the classifier on arm64. This installs a second
+    /// compiler and emulates virtual machines
     #[arg(long, conflicts_with = "tier")]
     all_tiers: bool,
     /// Run only tests whose name contains this text. Without --tier, this searches all lab tests
@@ -56,6 +57,23 @@ pub(crate) struct Args {
     /// Override the property test seed: a number, or `new` for a random one
     #[arg(long, value_parser = seed::parse)]
     seed: Option<u64>,
+}
+
+impl Args {
+    /// Returns parts of the names of the tests that `tier` leaves to `--all-tiers` or `--filter`.
+    fn left_out(&self, tier: Tier) -> &'static [&'static str] {
+        match tier {
+            Tier::Newest => &plan::DEFAULT_OVN_ONLY_MODULES,
+            _ if self.all_tiers => &[],
+            Tier::Pure => &[ARM64_TEST],
+            _ if self.filter.is_some() => &[],
+            // Each of these repeats a test that runs on the default OVN.
+            Tier::Lab => &["ovn_newest::", "_on_newest_ovn"],
+            // These are slow to emulate, and the lab tier tests the same features.
+            Tier::Vm => &["costs::", "shared_lookup::", "twins::", "during_flow_churn"],
+            _ => &[],
+        }
+    }
 }
 
 /// Runs `cargo xtask test`.
@@ -72,7 +90,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let Selection {
         mut tiers,
         skip_notices,
-    } = Selection::new(args, missing_privileges.as_deref());
+    } = Selection::new(args, missing_privileges.as_deref(), setup::has_debian_apt());
     for line in &skip_notices {
         println!("{line}");
     }
@@ -84,8 +102,15 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     downloads::ensure(workspace, &tiers)?;
     build_ebpf::rebuild_if_stale(workspace)?;
     let mut cargo = workspace.cargo();
-    cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
-    exec::run_step("building every binary and test", &mut cargo)?;
+    if tiers
+        .iter()
+        .all(|tier| matches!(tier, Tier::Unit | Tier::Doc))
+    {
+        cargo.args(["test", "--workspace", "--lib", "--no-run", "--locked"]);
+    } else {
+        cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
+    }
+    exec::run_step("building the tests", &mut cargo)?;
 
     let results = run_tiers(workspace, args, &tiers, seed)?;
     ensure!(
@@ -97,7 +122,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(summary::print(&results, &skip_notices))
 }
 
-/// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else.
+/// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else. The tests
+/// that measure times start when all three have ended.
 fn run_tiers(
     workspace: &Workspace,
     args: &Args,
@@ -130,7 +156,10 @@ fn run_tiers(
         let idle_thread = scope.spawn(move || idle_runner.run_all(&idle_runs));
 
         let mut results = runner.run_all(&busy_runs)?;
-        let mut threads = vec![idle_thread];
+        results.extend(join(idle_thread)?);
+        results.extend(vm_thread.map(join).transpose()?);
+
+        let mut threads = Vec::new();
         for run in last_runs {
             let runner = runner.clone();
             threads.push(scope.spawn(move || runner.run_all(&[run])));
@@ -138,15 +167,17 @@ fn run_tiers(
         for thread in threads {
             results.extend(join(thread)?);
         }
-        if let Some(vm_thread) = vm_thread {
-            results.push(join(vm_thread)?);
-        }
         Ok(results)
     })
 }
 
 fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Result<Machines> {
-    let kernels = Kernel::value_variants();
+    // The oldest kernel differs most from the host's, which the kernel tier covers.
+    let kernels = if args.all_tiers {
+        Kernel::value_variants()
+    } else {
+        &[Kernel::V6_1]
+    };
     let no_binary_filter = &[];
     Machines::prepare(
         workspace,
@@ -154,7 +185,7 @@ fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Re
         no_binary_filter,
         args.filter.as_deref(),
         seed,
-        Coverage::Split,
+        args.left_out(Tier::Vm),
     )
 }
 

@@ -14,7 +14,7 @@ pub(super) const DEFAULT_OVN_ONLY_MODULES: [&str; 2] = ["dpu::", "topology::"];
 const MOSTLY_IDLE: [&str; 2] = ["lab_incidents", "lab_mirroring"];
 
 /// Binaries whose tests need replies within milliseconds, or a flood at full rate. They run last,
-/// when the machine is least busy. They wait most of the time, so they run side by side.
+/// when nothing else does. They wait most of the time, so they run side by side.
 const TIMING_SENSITIVE: [&str; 2] = ["lab_healing", "lab_resolving"];
 
 /// A single `cargo test` invocation.

@@ -2,12 +2,7 @@
 
 use std::{num::NonZero, path::PathBuf, process::Command, thread, time::Instant};
 
-use super::{
-    ARM64_TEST, Args,
-    plan::{DEFAULT_OVN_ONLY_MODULES, Invocation},
-    smoke,
-    summary::TierResult,
-};
+use super::{Args, plan::Invocation, smoke, summary::TierResult};
 use crate::{
     exec,
     harness::{OutputParser, Tier, seed},
@@ -91,12 +86,11 @@ impl Runner<'_> {
         } else {
             cargo.args(&self.args.filter);
         }
-        if run.tier == Tier::Pure && !self.args.all_tiers {
-            cargo.arg(format!("--skip={ARM64_TEST}"));
+        for name in self.args.left_out(run.tier) {
+            cargo.arg(format!("--skip={name}"));
         }
         if run.tier == Tier::Newest {
             cargo.env(lab::VERSION_VARIABLE, "newest");
-            cargo.args(DEFAULT_OVN_ONLY_MODULES.map(|module| format!("--skip={module}")));
         }
         if let Some(root) = &self.plain_root
             && !matches!(run.tier, Tier::Unit | Tier::Doc)

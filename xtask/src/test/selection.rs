@@ -13,11 +13,11 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Selects the tiers. Missing privileges only affect the default selection, because the
+    /// Selects the tiers. What the machine lacks only affects the default selection, because the
     /// launcher rejects explicitly requested tiers that cannot run.
-    pub(super) fn new(args: &Args, missing_privileges: Option<&str>) -> Self {
+    pub(super) fn new(args: &Args, missing_privileges: Option<&str>, is_debian: bool) -> Self {
         if !args.all_tiers && args.tier.is_empty() {
-            return Self::with_default_tiers(args.filter.is_some(), missing_privileges);
+            return Self::with_default_tiers(args.filter.is_some(), missing_privileges, is_debian);
         }
         let mut tiers = Tier::value_variants().to_vec();
         tiers.retain(|tier| args.all_tiers || args.tier.contains(tier));
@@ -31,12 +31,24 @@ impl Selection {
         }
     }
 
-    fn with_default_tiers(has_filter: bool, missing_privileges: Option<&str>) -> Self {
+    fn with_default_tiers(
+        has_filter: bool,
+        missing_privileges: Option<&str>,
+        is_debian: bool,
+    ) -> Self {
         let mut tiers = vec![Tier::Unit, Tier::Doc, Tier::Pure];
         let mut skip_notices = Vec::new();
-        if let Some(missing) = missing_privileges {
+        if !is_debian {
+            tiers.retain(|tier| *tier != Tier::Pure);
+            skip_notices.push(
+                "skipping the pure, kernel, smoke and lab tiers, which need Debian's packages; \
+                 install podman or docker, and run this command as root"
+                    .to_owned(),
+            );
+        } else if let Some(missing) = missing_privileges {
             skip_notices.push(format!(
-                "skipping the kernel, smoke and lab tiers, which need {missing}"
+                "skipping the kernel, smoke and lab tiers, which need {missing}; \
+                 `cargo xtask test --tier kernel,smoke` says how to run them"
             ));
         } else if has_filter {
             tiers.extend([Tier::Kernel, Tier::Lab]);
@@ -72,19 +84,26 @@ mod tests {
     }
 
     fn select(line: &str, missing_privileges: Option<&str>) -> Selection {
-        Selection::new(&Cli::parse_from(line.split(' ')).args, missing_privileges)
+        Selection::new(
+            &Cli::parse_from(line.split(' ')).args,
+            missing_privileges,
+            true,
+        )
     }
 
     #[test]
-    fn default_tiers_depend_on_privileges() {
+    fn default_tiers_depend_on_privileges_and_debian() {
         let root = select("test", None);
         assert_eq!(root.tiers, [Unit, Doc, Pure, Kernel, Smoke]);
         assert!(root.skip_notices[0].contains("--tier lab"));
 
         let user = select("test", Some("root"));
         assert_eq!(user.tiers, [Unit, Doc, Pure]);
-        assert!(user.skip_notices[0].ends_with("which need root"));
+        assert!(user.skip_notices[0].contains("which need root"));
         assert!(user.skip_notices[1].contains("--all-tiers"));
+
+        let fedora = Selection::new(&Cli::parse_from(["test"]).args, None, false);
+        assert_eq!(fedora.tiers, [Unit, Doc]);
     }
 
     #[test]
@@ -98,8 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn ci_runs_every_test() {
-        assert!(include_str!("../../../.ci/run").contains("\ncargo xtask test --all-tiers "));
+    fn full_run_has_every_test() {
+        assert!(include_str!("../../../.ci/full").contains(" cargo xtask test --all-tiers "));
         let all = select("test --all-tiers", None);
         assert_eq!(all.tiers, [Unit, Doc, Pure, Kernel, Lab, Newest, Vm]);
         assert!(all.skip_notices.is_empty());

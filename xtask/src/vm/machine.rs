@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The test binary that runs an agent on a lab.
-pub(super) const AGENT_TEST_BINARY: &str = "vm_agent";
+const AGENT_TEST_BINARY: &str = "vm_agent";
 /// The number of vCPUs, which is also the number of test threads for most jobs.
 const PROCESSORS: &str = "2";
 /// Emulates all vCPUs in one thread. With a thread each, one vCPU can run code that another has
@@ -33,7 +33,7 @@ const ICOUNT_OPTIONS: &str = "shift=0";
 pub(super) const MEMORY_MIB: usize = 2048;
 /// Time limit per VM. VMs have lower priority than labs, so on two cores they may have to wait for
 /// every lab to finish.
-const TIMEOUT_SECONDS: &str = "3000";
+const TIMEOUT_SECONDS: &str = "4500";
 /// Number of kernel log lines to show when a VM fails.
 const TAIL_LINES: usize = 40;
 /// The kernel's command line. An oops stops the VM at once. The timer check is off, because on a

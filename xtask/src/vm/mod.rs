@@ -4,7 +4,6 @@
 //! under an in-memory overlay. It runs test binaries built on the host and writes their output to a
 //! serial port.
 
-mod coverage;
 mod initramfs;
 mod machine;
 mod programs;
@@ -22,7 +21,6 @@ use std::{
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
-pub(crate) use self::coverage::Coverage;
 use self::machine::{Job, MEMORY_MIB, Machine};
 use crate::{
     build_ebpf, files,
@@ -79,14 +77,8 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
             } else {
                 kernel.as_slice()
             };
-            let machines = Machines::prepare(
-                workspace,
-                kernels,
-                test,
-                filter.as_deref(),
-                seed,
-                Coverage::Full,
-            )?;
+            let machines =
+                Machines::prepare(workspace, kernels, test, filter.as_deref(), seed, &[])?;
             ensure!(!machines.pending.is_empty(), "no matching tests");
             Ok(harness::report_totals(machines.run()?))
         }
@@ -123,14 +115,14 @@ pub(crate) struct Machines {
 
 impl Machines {
     /// Builds the binaries in `tests` (or all VM tests if empty) and prepares a VM for each
-    /// kernel and binary that `coverage` includes.
+    /// kernel and binary. Tests whose name contains one of `left_out` do not run.
     pub(crate) fn prepare(
         workspace: &Workspace,
         kernels: &[Kernel],
         tests: &[String],
         filter: Option<&str>,
         seed: u64,
-        coverage: Coverage,
+        left_out: &[&str],
     ) -> anyhow::Result<Self> {
         let (dir, lock) = fetch_ovn_and_lock_dir(workspace)?;
         let mut tests = programs::stage_tests(workspace, tests, &dir.join("share"))?;
@@ -140,8 +132,8 @@ impl Machines {
         let mut machines = Vec::new();
         for kernel in kernels {
             // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
-            for test in tests.iter().filter(|test| coverage.includes(*kernel, test)) {
-                let job = Job::for_test(test, filter, coverage.left_to_other_kernel(*kernel, test));
+            for test in &tests {
+                let job = Job::for_test(test, filter, left_out);
                 machines.push(Machine::prepare(workspace, *kernel, &dir, seed, &job)?);
             }
         }
