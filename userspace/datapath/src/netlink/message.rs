@@ -123,7 +123,7 @@ pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> 
 }
 
 /// Splits off the first message, returning `(type, body, remainder)`.
-fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+pub(super) fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(read_u32(datagram)?).ok()?;
     let kind = read_u16(datagram.get(MESSAGE_TYPE_OFFSET..)?)?;
     let body = datagram.get(HEADER_LEN..length)?;

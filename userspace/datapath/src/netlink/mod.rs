@@ -10,6 +10,7 @@ mod message;
 mod neighbour;
 #[doc(hidden)]
 pub mod neighbour_tables;
+mod neighbour_watch;
 #[cfg(test)]
 mod proptests;
 mod socket;
@@ -25,4 +26,6 @@ pub use link::{carrier, vlans};
 pub use neighbour::neighbours;
 #[doc(hidden)]
 pub use neighbour::{all_neighbours, replace_neighbour};
+#[doc(hidden)]
+pub use neighbour_watch::watch_neighbours;
 pub use watch::{LinkWatch, LinkWatchEnded};

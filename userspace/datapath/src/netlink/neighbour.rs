@@ -11,7 +11,7 @@ use super::{
 };
 
 /// `RTM_NEWNEIGH`.
-const NEW_NEIGHBOUR: u16 = 28;
+pub(super) const NEW_NEIGHBOUR: u16 = 28;
 /// `RTM_GETNEIGH`.
 const GET_NEIGHBOUR: u16 = 30;
 /// Length of `struct ndmsg`.
@@ -33,6 +33,8 @@ const INTERFACE: u16 = 8;
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 /// `NUD_STALE`.
 const STALE: u16 = 0x04;
+/// The states of entries whose MAC comes from frames: all with a MAC, except `NUD_PERMANENT`.
+pub(super) const LEARNT: u16 = (IN_USE | STALE) & !0x80;
 
 /// Returns the kernel's IP-to-MAC mappings for an interface. Includes REACHABLE, DELAY, PROBE and
 /// PERMANENT entries, but not STALE ones.
@@ -72,28 +74,40 @@ pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Resu
     query(SockProtocol::NetlinkRoute, &request).map(drop)
 }
 
-fn neighbours_in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> {
+pub(super) fn neighbours_in_states(
+    interface: &str,
+    states: u16,
+) -> io::Result<BTreeMap<IpAddr, Mac>> {
     let interface_index = if_nametoindex(interface)?;
     let request = Request::new(GET_NEIGHBOUR)
         .dump()
         .header(&[&[0; HEADER_LEN]])
         .attribute(INTERFACE, &interface_index.to_ne_bytes());
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    let neighbours = bodies.iter().filter_map(|body| {
-        let is_on_interface = read_u32(body.get(INDEX_OFFSET..)?)? == interface_index;
-        let is_wanted = read_u16(body.get(STATE_OFFSET..)?)? & states != 0;
-        let attributes = body.get(HEADER_LEN..)?;
-        let address = attribute(attributes, DESTINATION)?;
-        let address = match *address {
-            [a, b, c, d] => IpAddr::from([a, b, c, d]),
-            _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
-        };
-        let mac = attribute(attributes, LINK_ADDRESS)?.try_into().ok()?;
-        if is_on_interface && is_wanted {
-            Some((address, Mac(mac)))
-        } else {
-            None
-        }
-    });
-    Ok(neighbours.collect())
+    let entries = bodies
+        .iter()
+        .filter_map(|body| parse_entry(body, interface_index, states));
+    Ok(entries
+        .filter_map(|(address, mac)| Some((address, mac?)))
+        .collect())
+}
+
+/// Parses an entry of this interface. Its MAC is `None` unless it is in one of `states`.
+pub(super) fn parse_entry(
+    body: &[u8],
+    interface_index: u32,
+    states: u16,
+) -> Option<(IpAddr, Option<Mac>)> {
+    if read_u32(body.get(INDEX_OFFSET..)?)? != interface_index {
+        return None;
+    }
+    let is_wanted = read_u16(body.get(STATE_OFFSET..)?)? & states != 0;
+    let attributes = body.get(HEADER_LEN..)?;
+    let address = attribute(attributes, DESTINATION)?;
+    let address = match *address {
+        [a, b, c, d] => IpAddr::from([a, b, c, d]),
+        _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
+    };
+    let mac = attribute(attributes, LINK_ADDRESS).and_then(|bytes| bytes.try_into().ok());
+    Some((address, mac.filter(|_| is_wanted).map(Mac)))
 }
