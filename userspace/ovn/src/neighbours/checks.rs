@@ -1,24 +1,25 @@
 //! Decides when healing checks a MAC, and how urgently.
 //!
 //! A *check* is up to three unicast probes and then, without a reply, requests to all hosts. A path
-//! that its own MAC does not answer is checked at pauses that double. A MAC that was replaced is
-//! probed for ten minutes, because its successor may only be a proxy.
+//! that its own MAC does not answer is checked at pauses that double.
 
 use std::{cmp::Reverse, net::IpAddr};
 
 use super::{
-    Class, Event, FRAME_GAP_MS, NeighbourTable, Path, Probe, Rank, Traffic, Trigger, Update, View,
-    end_of_delay,
-    entry::{Entry, HISTORY_MS, LastCheck, MIN_PAUSE_MS, Outage, RECENT_MS},
+    Class, Event, FRAME_GAP_MS, NeighbourTable, Path, Probe, Rank, Target, Traffic, Trigger,
+    Update, View, end_of_delay,
+    entry::{
+        DISTURBING_PAUSE_MS, Entry, HISTORY_MS, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, Outage,
+        RECENT_MS,
+    },
+    inputs::ANSWER_TIMEOUT_MS,
     next_hops::routed_path,
+    outputs::{MAX_UNICAST_SOLICIT, SLOW_RETRANSMIT_MS},
+    ranking::Evidence,
     states::State,
 };
 use crate::{base::time::Millis, ids::Mac};
 
-/// The longest pause between two checks of a path, and between two probes of a replaced MAC.
-const MAX_PAUSE_MS: u64 = 30_000;
-/// The pause between checks of a neighbour whose checks disturb the routers' rows.
-pub(super) const DISTURBING_PAUSE_MS: u64 = 60_000;
 /// The longest pause before a next hop without any reply is checked again.
 const MAX_NEXT_HOP_RETRY_MS: u64 = 4_000;
 /// A host that is expected back soon is checked again after this fraction of its outage so far.
@@ -26,8 +27,6 @@ const QUICK_RETRY_DIVISOR: u64 = 32;
 /// How many checks that find no fault may follow each other quickly. After these, a path that keeps
 /// stopping and starting is checked once in [`MAX_PAUSE_MS`].
 const CHECK_BURST: u64 = 8;
-/// Retransmission timeout for a MAC that probably works, which allows for slow hosts.
-pub(super) const SLOW_RETRANSMIT_MS: u64 = 400;
 /// Number of requests sent to all hosts, and their retransmission timeout.
 const MAX_MULTICAST_SOLICIT: u8 = 2;
 const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
@@ -43,12 +42,6 @@ const MAX_ENTRIES: usize = 8_192;
 const ROUTINE_IDLE_MS: u64 = 2_500;
 
 impl Entry {
-    /// Whether further checks would probably put a wrong MAC into rows for a moment. One such check
-    /// proves nothing, because lost probes also end in a request to all hosts.
-    pub(super) const fn is_disturbed_by_checks(&self) -> bool {
-        self.disturbing_checks >= 2
-    }
-
     /// When `mac` may be checked again after no host has replied, or `None` if the last check did
     /// not end that way or the MAC has answered traffic since.
     fn retry_at(&self, mac: Mac, traffic: &Traffic, is_next_hop: bool) -> Option<Millis> {
@@ -75,7 +68,8 @@ impl Entry {
         let pause_ms = if traffic.is_answered_after(check.at) || check.at < since {
             return None;
         } else if self.is_disturbed_by_checks() {
-            DISTURBING_PAUSE_MS
+            // Two MACs take turns.
+            DISTURBING_PAUSE_MS / if check.mac == mac { 1 } else { 2 }
         } else if check.mac != mac || silent_ms < MIN_PAUSE_MS / 2 {
             return None;
         } else if traffic.answers == 0 {
@@ -118,10 +112,11 @@ impl NeighbourTable {
         let stored = self.entries.get(&ip).copied();
         let mut entry = stored.unwrap_or_default();
         let (_, mac) = path;
-        let may_be_proxy = entry.may_be_proxy(mac, view);
-        if may_be_proxy && let Some(replaced) = &mut entry.replaced {
+        if let Some(replaced) = &mut entry.replaced
+            && replaced.has_silent_successor(mac, view)
+        {
             // Reports come a second apart, so the replaced MAC is probed once a second.
-            replaced.due = replaced.due.min(now.after(MIN_PAUSE_MS / 2));
+            replaced.due = replaced.due.min(now.after(ANSWER_TIMEOUT_MS));
             self.store(ip, entry);
         }
         if !entry.state.allows_check(mac) {
@@ -163,6 +158,22 @@ impl NeighbourTable {
         );
         let newest_first = Reverse(now);
 
+        // A better MAC that has not been asked yet waits for none of the growing pauses.
+        let ranking = self.ranking(ip, entry, view, now);
+        if let Some(better) = ranking.mac_to_ask(ranking.candidates(path))
+            && entry
+                .last_check
+                .is_none_or(|check| check.better != Some(better) || check.at < since)
+        {
+            probe.not_before = now.after(ANSWER_TIMEOUT_MS);
+            probe.class = if is_next_hop {
+                Class::NextHop
+            } else {
+                Class::Interrupted
+            };
+            probe.rank = Rank::SteadyTraffic(newest_first);
+            return probe;
+        }
         if let Some(retry_at) = entry.retry_at(mac, traffic, is_next_hop) {
             probe.not_before = retry_at;
             probe.frames = 1;
@@ -171,7 +182,7 @@ impl NeighbourTable {
             }
             return probe;
         }
-        if entry.may_be_proxy(mac, view)
+        if entry.lacks_owner(mac, view)
             && let (Some(check), Some(replaced)) = (entry.last_check, entry.replaced)
         {
             // The replaced host may be back and ignore unicast probes, or be back at a new MAC.
@@ -232,6 +243,25 @@ impl NeighbourTable {
         now: Millis,
     ) -> bool {
         let (ip, mac) = probe.target;
+        let is_needed = self.advance_probe(probe, is_first, view, now);
+        if is_needed
+            && mac != Mac::BROADCAST
+            && let Some(entry) = self.entries.get_mut(&ip)
+        {
+            entry.asked = Some((mac, now));
+        }
+        is_needed
+    }
+
+    /// Starts, continues or cancels the check of `probe`. Returns whether its next frame is needed.
+    fn advance_probe(
+        &mut self,
+        probe: &Probe,
+        is_first: bool,
+        view: &impl View,
+        now: Millis,
+    ) -> bool {
+        let (ip, mac) = probe.target;
         let entry = self.entries.get(&ip).copied().unwrap_or_default();
         if entry.state.probed_mac() == Some(mac) {
             if let Some((old, trigger)) = entry.state.check()
@@ -257,7 +287,7 @@ impl NeighbourTable {
         }
         match probe.trigger {
             Trigger::Conflict => return false,
-            Trigger::Replaced => return self.is_replaced(ip, mac),
+            Trigger::Replaced => return self.asks_replaced_mac(ip, &entry, mac, view, now),
             Trigger::Silence(path, _) if is_first && probe.class == Class::Routine => {
                 let sent_at = view.traffic(path).unwrap_or_default().sent_at;
                 if now.since(sent_at) > ROUTINE_IDLE_MS {
@@ -269,8 +299,8 @@ impl NeighbourTable {
         if !entry.state.allows_check(mac) || !is_check_needed(ip, mac, probe.trigger, view, now) {
             return false;
         }
-        if is_first {
-            self.start_check(ip, entry, probe, view, now);
+        if is_first && !self.start_check(ip, entry, probe, view, now) {
+            return false;
         }
         match self.entries.get(&ip).map(|entry| entry.state) {
             Some(State::Split { new, .. }) if new == mac => {
@@ -282,6 +312,7 @@ impl NeighbourTable {
         }
     }
 
+    /// Returns `false` if the check must wait.
     fn start_check(
         &mut self,
         ip: IpAddr,
@@ -289,25 +320,46 @@ impl NeighbourTable {
         probe: &Probe,
         view: &impl View,
         now: Millis,
-    ) {
+    ) -> bool {
         let (_, mac) = probe.target;
-        let ((destination, _), since) = match probe.trigger {
+        let (path, mut since) = match probe.trigger {
             Trigger::Silence(path, since) => (path, since),
             _ => (routed_path(ip, mac), now),
         };
-        let traffic = view.traffic((destination, mac)).unwrap_or_default();
+        let traffic = view.traffic(path).unwrap_or_default();
+        let ranking = self.ranking(ip, &entry, view, now);
+        let candidates = ranking.candidates(path);
+        let better = ranking.mac_to_ask(candidates);
+        if better.is_none() && ranking.is_settling(candidates) {
+            return false;
+        }
+        // A path stays silent while no router uses it, and that time is no outage.
+        if better.is_some()
+            && entry
+                .last_check
+                .is_some_and(|check| check.mac != mac || self.is_replaced(ip, mac))
+        {
+            since = since.max(entry.since);
+        }
+        if let Some((other, Evidence::Untried)) = better {
+            let answered_at = view
+                .traffic((candidates.path.0, other))
+                .and_then(|seen| seen.answered_at);
+            since = traffic.silent_since.max(answered_at).unwrap_or(since);
+            self.next_hops.forget_previous_mac(ip);
+            entry.host_frame = None;
+        }
         let is_retry = entry
             .failed_at(mac)
             .is_some_and(|at| probe.trigger == Trigger::Interval || !traffic.is_answered_after(at));
         if !is_retry {
             entry.outage = Some(Outage {
                 mac,
-                destination,
                 since,
                 failed_at: None,
             });
         }
-        if !is_retry && !entry.may_be_proxy(mac, view) {
+        if !is_retry && !entry.lacks_owner(mac, view) {
             // Both counts are taken back if the check turns out otherwise.
             entry.disturbing_checks = entry.disturbing_checks.saturating_add(1);
             if probe.trigger != Trigger::Interval {
@@ -318,18 +370,25 @@ impl NeighbourTable {
             mac,
             at: now,
             class: probe.class,
-            other_mac: view.macs_in_use(ip).into_iter().find(|other| *other != mac),
+            split_mac: match entry.state {
+                State::Split { new, .. } if better.is_none() => Some(new),
+                _ => None,
+            },
+            candidates,
+            better,
         });
         entry.keep_until(now.after(HISTORY_MS));
         self.store(ip, entry);
         self.postpone_next_hop(ip, now);
         self.on_event(ip, Event::Check(mac, probe.trigger), view, now);
+        true
     }
 
     /// Whether a check of `mac` starts with requests to all hosts. A proxy would reply to a unicast
     /// probe, and a MAC that has just lost another address would not.
     pub(super) fn skips_unicast(
         &self,
+        ip: IpAddr,
         entry: &Entry,
         mac: Mac,
         trigger: Trigger,
@@ -346,54 +405,8 @@ impl NeighbourTable {
         let was_answered = view
             .traffic(path)
             .is_some_and(|traffic| traffic.answers > 0);
-        (has_just_lost_address && was_answered) || entry.may_be_proxy(mac, view)
-    }
-
-    /// Probes the entry's replaced MAC if that is due, or forgets it.
-    pub(super) fn probe_replaced_mac(
-        &mut self,
-        ip: IpAddr,
-        entry: &mut Entry,
-        view: &impl View,
-        now: Millis,
-    ) {
-        let Some(mut replaced) = entry.replaced.filter(|replaced| replaced.due <= now) else {
-            return;
-        };
-        if replaced.until <= now {
-            entry.replaced = None;
-            return;
-        }
-        let pause_ms = (now.since(replaced.at) / 4).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
-        replaced.due = now.after(pause_ms);
-        entry.replaced = Some(replaced);
-        if self.interval_ms.is_none() {
-            return;
-        }
-
-        let class = if self.may_have_proxy(ip, view) {
-            Class::Conflict
-        } else if replaced.has_stopped_replying {
-            Class::Replaced
-        } else {
-            return;
-        };
-        for mac in replaced.macs().filter(|mac| replaced.is_back(*mac, now)) {
-            self.updates.push(Update::Probe(Probe {
-                frames: 1,
-                retransmit_ms: SLOW_RETRANSMIT_MS,
-                ..Probe::new((ip, mac), Trigger::Replaced, class, now)
-            }));
-        }
-    }
-
-    /// Whether routers use a MAC for `ip` that does not answer the traffic which the replaced MAC
-    /// answered.
-    pub(crate) fn may_have_proxy(&self, ip: IpAddr, view: &impl View) -> bool {
-        self.entries.get(&ip).is_some_and(|entry| {
-            let mut macs = view.macs_in_use(ip).into_iter();
-            macs.any(|mac| entry.may_be_proxy(mac, view))
-        })
+        (has_just_lost_address && was_answered)
+            || (entry.lacks_owner(mac, view) && !entry.has_newer_claim(ip, view, now))
     }
 
     /// Returns the MAC that healing has last checked for `ip`, and when.
@@ -412,13 +425,6 @@ impl NeighbourTable {
     pub(crate) fn has_failed(&self, ip: IpAddr, mac: Mac) -> bool {
         let failed_at = self.entries.get(&ip).and_then(|entry| entry.failed_at(mac));
         failed_at.is_some() || self.is_replaced(ip, mac)
-    }
-
-    /// Whether `mac` has lost `ip` to another MAC within the last ten minutes.
-    #[must_use]
-    pub fn is_replaced(&self, ip: IpAddr, mac: Mac) -> bool {
-        let replaced = self.entries.get(&ip).and_then(|entry| entry.replaced);
-        replaced.is_some_and(|replaced| replaced.macs().any(|old| old == mac))
     }
 
     /// Returns the addresses with a running check, each with the start of its outage.
@@ -441,14 +447,18 @@ fn is_check_needed(ip: IpAddr, mac: Mac, trigger: Trigger, view: &impl View, now
     is_silent && view.macs_in_use(ip).contains(&mac)
 }
 
-/// Returns the requests to all hosts that follow the unanswered probes of `old`.
-pub(super) fn request_to_all(
-    ip: IpAddr,
+/// Returns the next probe of `old`'s check, which goes to a better MAC or to all hosts.
+pub(super) fn follow_up(
+    target: Target,
     entry: &Entry,
     old: Mac,
     trigger: Trigger,
     now: Millis,
 ) -> Probe {
+    let (frames, retransmit_ms) = match target {
+        (_, Mac::BROADCAST) => (MAX_MULTICAST_SOLICIT, MULTICAST_RETRANSMIT_MS),
+        _ => (MAX_UNICAST_SOLICIT, SLOW_RETRANSMIT_MS),
+    };
     let class = match entry.last_check.map(|check| check.class) {
         // The periodic probe has found a fault.
         Some(Class::Periodic) if entry.failed_at(old).is_none() => Class::NextHop,
@@ -456,8 +466,8 @@ pub(super) fn request_to_all(
     };
     Probe {
         rank: Rank::Started(entry.outage.map_or(now, |outage| outage.since)),
-        frames: MAX_MULTICAST_SOLICIT,
-        retransmit_ms: MULTICAST_RETRANSMIT_MS,
-        ..Probe::new((ip, Mac::BROADCAST), trigger, class, now)
+        frames,
+        retransmit_ms,
+        ..Probe::new(target, trigger, class, now)
     }
 }

@@ -3,7 +3,12 @@
 
 use std::net::IpAddr;
 
-use super::{Class, Event, REPLY_WINDOW_MS, Stray, View, states::State};
+use super::{
+    Class, Event, REPLY_WINDOW_MS, Stray, View,
+    ranking::{Candidates, Evidence},
+    replaced::Replaced,
+    states::State,
+};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
 /// How long a checked address and a replaced MAC are remembered. Without the agent, routers could
@@ -13,6 +18,12 @@ pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
 pub(super) const RECENT_MS: u64 = 10_000;
 /// The shortest pause between two checks of a path, and between two probes of a replaced MAC.
 pub(super) const MIN_PAUSE_MS: u64 = 1_000;
+/// The longest such pause.
+pub(super) const MAX_PAUSE_MS: u64 = 30_000;
+/// The pause between checks of a neighbour whose checks disturb the routers' rows.
+pub(super) const DISTURBING_PAUSE_MS: u64 = 60_000;
+/// How long the view may take to show a frame's MAC in the host's entry.
+const HOST_ENTRY_LAG_MS: u64 = 400;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Entry {
@@ -29,6 +40,12 @@ pub(super) struct Entry {
     pub(super) claimed_at: Option<Millis>,
     /// The earliest time at which a new claim to a node's address may be verified.
     pub(super) verify_at: Millis,
+    /// The last announcement or request that the host has learnt from, and when it came.
+    pub(super) host_frame: Option<(Event, Millis)>,
+    /// The sender of the last such frame that the source learns from without steering too.
+    pub(super) source_frame: Option<(Mac, Millis)>,
+    /// The MAC that has had the last unicast probe, and when.
+    pub(super) asked: Option<(Mac, Millis)>,
     pub(super) last_check: Option<LastCheck>,
     pub(super) outage: Option<Outage>,
     pub(super) replaced: Option<Replaced>,
@@ -45,50 +62,21 @@ pub(super) struct LastCheck {
     pub(super) mac: Mac,
     pub(super) at: Millis,
     pub(super) class: Class,
-    /// Another MAC that some routers were using at that time.
-    pub(super) other_mac: Option<Mac>,
+    /// The source's MAC, if a split resumes once `mac` has replied.
+    pub(super) split_mac: Option<Mac>,
+    pub(super) candidates: Candidates,
+    /// The MAC that was asked in place of `mac`, and why.
+    pub(super) better: Option<(Mac, Evidence)>,
 }
 
 /// A checked MAC that has not replied yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outage {
     pub(super) mac: Mac,
-    /// The destination of the MAC's [path](super::Path).
-    pub(super) destination: IpAddr,
     /// When the first packet or probe went unanswered.
     pub(super) since: Millis,
     /// When requests to all hosts last timed out.
     pub(super) failed_at: Option<Millis>,
-}
-
-/// A MAC that has lost the address to another one.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Replaced {
-    pub(super) mac: Mac,
-    pub(super) at: Millis,
-    /// If not, the MAC would reply to any probe, and gets one only while its successor is silent.
-    pub(super) has_stopped_replying: bool,
-    /// A successor that looked like a proxy and was replaced in turn, and when. It may be the owner.
-    pub(super) stand_in: Option<(Mac, Millis)>,
-    /// The destination of a path on which the MAC used to answer traffic.
-    pub(super) answered_path: Option<IpAddr>,
-    /// When the MAC is probed next.
-    pub(super) due: Millis,
-    /// When the MAC is forgotten.
-    pub(super) until: Millis,
-}
-
-impl Replaced {
-    pub(super) fn macs(self) -> impl Iterator<Item = Mac> {
-        std::iter::once(self.mac).chain(self.stand_in.map(|(mac, _)| mac))
-    }
-
-    /// Whether a reply from `mac` shows that it is back. A stand-in that replies at once was never
-    /// away.
-    pub(super) fn is_back(self, mac: Mac, now: Millis) -> bool {
-        let is_stand_in_back = |(stand_in, at)| stand_in == mac && now.since(at) >= REPLY_WINDOW_MS;
-        mac == self.mac || self.stand_in.is_some_and(is_stand_in_back)
-    }
 }
 
 impl Entry {
@@ -114,38 +102,50 @@ impl Entry {
         self.outage.filter(|outage| outage.mac == mac)?.failed_at
     }
 
-    /// Whether a reply from `mac` gives it back the rows that it has lost.
-    pub(super) fn is_back(&self, mac: Mac, now: Millis) -> bool {
-        self.replaced.is_some_and(|replaced| {
-            // If a check finds a MAC that has never stopped replying, that is an ordinary move.
-            let is_move = !replaced.has_stopped_replying && self.state.check().is_some();
-            replaced.is_back(mac, now) && !is_move
-        })
+    /// Whether further checks would probably put a wrong MAC into rows for a moment. One such check
+    /// proves nothing, because lost probes also end in a request to all hosts.
+    pub(super) const fn is_disturbed_by_checks(&self) -> bool {
+        self.disturbing_checks >= 2
     }
 
-    /// Whether `mac` may be a proxy: it does not answer the traffic that the replaced MAC answered.
-    pub(super) fn may_be_proxy(&self, mac: Mac, view: &impl View) -> bool {
-        let Some(replaced) = self.replaced.filter(|replaced| replaced.mac != mac) else {
-            return false;
-        };
-        let traffic = replaced
-            .answered_path
-            .and_then(|destination| view.traffic((destination, mac)));
-        traffic.is_some_and(|traffic| {
-            traffic.silent_since.is_some() && !traffic.is_answered_after(replaced.at)
-        })
+    /// The MAC in the host's entry. The view lags behind a frame, and knows no entry on a DPU.
+    pub(super) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
+        match self.host_frame {
+            Some((frame, at)) if now.since(at) < HOST_ENTRY_LAG_MS => frame.sender(),
+            Some((Event::Stray(mac, _), _)) => view.host_mac(ip).or(Some(mac)),
+            _ => view.host_mac(ip),
+        }
+    }
+
+    /// The sender of an announcement that the rows may not show yet.
+    pub(super) fn just_announced(&self, now: Millis) -> Option<Mac> {
+        match self.host_frame? {
+            (Event::Claim(mac), at) if now.since(at) < REPLY_WINDOW_MS => Some(mac),
+            _ => None,
+        }
     }
 
     /// Updates the records after `event` has led from `previous` to the current state.
-    pub(super) fn record(&mut self, previous: State, event: Event, view: &impl View, now: Millis) {
+    pub(super) fn record(
+        &mut self,
+        ip: IpAddr,
+        previous: State,
+        event: Event,
+        view: &impl View,
+        now: Millis,
+    ) {
         match (previous, self.state) {
             (_, State::Moved { old, new }) => {
-                let is_from_reply = self.is_move_from_reply(previous, event);
-                self.record_replaced(old, new, is_from_reply, view, now);
+                (self.host_frame, self.source_frame) = (None, None);
+                self.record_replaced(ip, (old, new), (previous, event), view, now);
             }
             // The check has found a real fault, so it does not count against later checks.
             (State::Moved { .. }, State::Stale) | (_, State::Failed { .. }) => {
                 self.bucket_empty_at = now;
+                self.disturbing_checks = 0;
+            }
+            // A proxy's late reply does not change that.
+            (State::Moved { new, .. }, State::Probing { old, .. }) if old == new => {
                 self.disturbing_checks = 0;
             }
             _ => {}
@@ -156,9 +156,11 @@ impl Entry {
                     outage.failed_at = Some(now);
                 }
             }
+            // The source may keep the claimant's MAC for this long.
+            State::Disputed { .. } => self.keep_until(now.after(HISTORY_MS)),
             State::Probing { .. }
+            | State::Switching { .. }
             | State::Resolving { .. }
-            | State::Disputed { .. }
             | State::Verifying { .. } => {}
             // A cancelled retry has not ended the outage.
             _ if event == Event::CheckCancelled => {
@@ -173,89 +175,24 @@ impl Entry {
         }
     }
 
-    /// Whether the new MAC of a move has only sent replies, as a proxy does.
-    fn is_move_from_reply(&self, previous: State, event: Event) -> bool {
-        match (previous, event) {
-            (State::Verifying { .. }, _) => self.outage.is_some(),
-            (_, Event::Stray(_, frame)) => frame <= Stray::EarlierReply,
-            (
-                State::Probing {
-                    rival: Some(rival), ..
-                },
-                _,
-            ) => rival.frame <= Stray::EarlierReply,
-            _ => true,
-        }
-    }
-
-    /// Remembers that `new` has replaced `old`. Unless the move is from a reply, `old` gets no
-    /// further probes, and only its late reply counts.
-    fn record_replaced(
-        &mut self,
-        old: Mac,
-        new: Mac,
-        is_from_reply: bool,
-        view: &impl View,
-        now: Millis,
-    ) {
-        // If `old` only stood in for an earlier MAC, that MAC may still come back.
-        let may_be_proxy = self.may_be_proxy(old, view);
-        if let Some(earlier) = &mut self.replaced
-            && earlier.mac != new
-            && is_from_reply
-        {
-            if earlier.mac == old || now.since(earlier.at) < REPLY_WINDOW_MS {
-                return;
+    /// Updates the records for a frame or a timeout, even if the state is still `previous`.
+    pub(super) fn record_frame(&mut self, previous: State, event: Event, now: Millis) {
+        match (event, self.state) {
+            (Event::Claim(_) | Event::Stray(_, Stray::UnicastNs | Stray::LearntBySource), _) => {
+                self.host_frame = Some((event, now));
+                // This frame is newer than the late reply for which such a record is kept.
+                self.replaced
+                    .take_if(|replaced| replaced.until <= now.after(REPLY_WINDOW_MS));
             }
-            if may_be_proxy {
-                earlier.stand_in = Some((old, now));
-                return;
-            }
+            (Event::Reply(_), State::Claimed { .. }) => self.host_frame = None,
+            _ => {}
         }
-
-        let has_answered = |destination: &IpAddr| {
-            view.traffic((*destination, old))
-                .is_some_and(|traffic| traffic.answers > 0)
-        };
-        let (due, until) = if is_from_reply {
-            (now.after(MIN_PAUSE_MS), now.after(HISTORY_MS))
-        } else {
-            (now.after(REPLY_WINDOW_MS), now.after(REPLY_WINDOW_MS))
-        };
-        self.replaced = Some(Replaced {
-            mac: old,
-            at: now,
-            has_stopped_replying: true,
-            stand_in: None,
-            answered_path: self
-                .outage
-                .map(|outage| outage.destination)
-                .filter(has_answered),
-            due,
-            until,
-        });
-    }
-
-    /// Records that the replaced MAC is back, and takes the rows from `successor`.
-    ///
-    /// A former holder may reply without serving the address. So a successor that has answered
-    /// traffic is remembered in turn.
-    pub(super) fn record_return(&mut self, successor: Option<Mac>, view: &impl View, now: Millis) {
-        self.replaced = self.replaced.zip(successor).and_then(|(replaced, mac)| {
-            let traffic = view.traffic((replaced.answered_path?, mac))?;
-            traffic.is_answered_after(replaced.at).then(|| Replaced {
-                mac,
-                at: now,
-                has_stopped_replying: false,
-                stand_in: None,
-                due: now.after(MIN_PAUSE_MS),
-                ..replaced
-            })
-        });
-    }
-
-    /// Updates the records for a frame, whether or not it has changed the state `previous`.
-    pub(super) fn record_frame(&mut self, previous: State, event: Event) {
+        if let Event::Claim(mac) | Event::Stray(mac, Stray::LearntBySource) = event {
+            self.source_frame = Some((mac, now));
+        } else if let (Event::Stray(_, Stray::UnicastNs), State::Stale) = (event, self.state) {
+            self.source_frame = None;
+        }
+        self.update_replaced(previous, event, now);
         // All routers would have learnt from this frame without the agent too.
         if let Event::Claim(mac) = event
             && previous.check().is_none_or(|(old, _)| old != mac)
@@ -270,8 +207,9 @@ impl Entry {
         if let Some(replaced) = &mut self.replaced {
             replaced.stand_in.take_if(|(stand_in, _)| *stand_in == mac);
         }
+        self.asked.take_if(|(asked, _)| *asked == mac);
         self.outage.take_if(|outage| outage.mac == mac);
-        let is_only_mac = |check: LastCheck| check.mac == mac && check.other_mac.is_none();
+        let is_only_mac = |check: LastCheck| check.mac == mac && check.candidates.in_use.is_none();
         if matches!(previous, State::Probing { .. }) && self.last_check.is_some_and(is_only_mac) {
             self.disturbing_checks = 0;
         }

@@ -9,8 +9,8 @@ use std::{
 
 use super::{
     Class, NeighbourTable, Path, Probe, Rank, Trigger, Update, View,
-    checks::{DISTURBING_PAUSE_MS, SLOW_RETRANSMIT_MS},
-    entry::RECENT_MS,
+    entry::{DISTURBING_PAUSE_MS, HISTORY_MS, RECENT_MS},
+    outputs::SLOW_RETRANSMIT_MS,
     states::State,
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
@@ -25,6 +25,10 @@ pub(super) struct NextHops {
     /// Next hops, indexed by the MACs that routers use to reach them.
     by_mac: BTreeMap<Mac, BTreeSet<IpAddr>>,
     by_mac_expiry: Millis,
+    /// The last MAC of each next hop that had forwarded traffic when it left the rows, and when.
+    previous: BTreeMap<IpAddr, (Mac, Millis)>,
+    /// When each next hop last changed its MAC.
+    changed_at: BTreeMap<IpAddr, Millis>,
     /// When each next hop is due for a probe.
     due: BTreeMap<IpAddr, Millis>,
     /// When to look for due probes and new next hops.
@@ -36,9 +40,39 @@ impl NextHops {
         self.by_mac.get(&mac).is_some_and(|hops| hops.contains(&ip))
     }
 
-    /// Whether `mac` belongs to a next hop other than `ip`.
+    /// Whether `mac` belongs to a next hop other than `ip`. A next hop that has just changed its MAC
+    /// may have moved together with `ip`.
     pub(super) fn is_other_router(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.by_mac.contains_key(&mac) && !self.has_mac(ip, mac)
+        let mut hops = self.by_mac.get(&mac).into_iter().flatten();
+        hops.any(|hop| *hop != ip && !self.changed_at.contains_key(hop))
+    }
+
+    pub(super) fn previous_mac(&self, hop: IpAddr) -> Option<Mac> {
+        self.previous.get(&hop).map(|(mac, _)| *mac)
+    }
+
+    pub(super) fn forget_previous_mac(&mut self, hop: IpAddr) {
+        self.previous.remove(&hop);
+    }
+
+    /// Returns the path by which the MAC of `path` is judged. A next hop must forward: a former one
+    /// may still answer packets for its own address.
+    pub(super) fn deciding_path(
+        &self,
+        ip: IpAddr,
+        path: Path,
+        view: &impl View,
+        now: Millis,
+    ) -> Path {
+        let (_, mac) = path;
+        if !self.due.contains_key(&ip) {
+            return path;
+        }
+        let routed = Some(path).filter(|(destination, _)| *destination != ip);
+        let mut paths = routed.into_iter().chain([routed_path(ip, mac), (ip, mac)]);
+        paths
+            .find(|path| view.traffic(*path).is_some_and(|seen| seen.is_in_use(now)))
+            .unwrap_or(path)
     }
 
     fn refresh_macs(&mut self, view: &impl View, now: Millis) {
@@ -46,10 +80,30 @@ impl NextHops {
             return;
         }
         self.by_mac_expiry = now.after(CACHE_MS);
-        self.by_mac.clear();
+        let before = std::mem::take(&mut self.by_mac);
         for hop in view.next_hops() {
             for mac in view.macs_in_use(hop) {
                 self.by_mac.entry(mac).or_default().insert(hop);
+            }
+        }
+
+        self.previous
+            .retain(|_, (_, at)| now.since(*at) < HISTORY_MS);
+        self.changed_at.retain(|_, at| now.since(*at) < HISTORY_MS);
+        for (mac, hops) in before {
+            for hop in hops {
+                if self.has_mac(hop, mac) {
+                    continue;
+                }
+                if view.macs_in_use(hop).iter().any(|other| *other != mac) {
+                    self.changed_at.insert(hop, now);
+                }
+                if view
+                    .traffic(routed_path(hop, mac))
+                    .is_some_and(|seen| seen.answers > 0)
+                {
+                    self.previous.insert(hop, (mac, now));
+                }
             }
         }
     }
@@ -93,14 +147,14 @@ impl NeighbourTable {
     }
 
     /// Returns the addresses whose frames matter although no probe is running: next hops, and
-    /// addresses with a replaced MAC.
+    /// addresses with a decision or a replaced MAC.
     pub(crate) fn watched_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let with_replaced_mac = self
+        let active = self
             .entries
             .iter()
-            .filter(|(_, entry)| entry.replaced.is_some())
+            .filter(|(_, entry)| !entry.is_idle())
             .map(|(ip, _)| *ip);
-        self.next_hops.due.keys().copied().chain(with_replaced_mac)
+        self.next_hops.due.keys().copied().chain(active)
     }
 
     /// Restarts the interval of `ip`, if it is a next hop.
@@ -128,9 +182,22 @@ impl NeighbourTable {
             }
         }
 
+        self.next_hops.refresh_macs(view, now);
         for hop in due_hops {
-            self.next_hops.refresh_macs(view, now);
-            match self.mac_to_probe(hop, interval_ms, view, now) {
+            // If the routers disagree, their MACs take turns, unless one ranks below another.
+            let last_checked = self.entries.get(&hop).and_then(|entry| entry.last_check);
+            let macs = view.macs_in_use(hop);
+            let mac = macs
+                .iter()
+                .copied()
+                .filter(|mac| self.needs_check((hop, *mac), interval_ms, view, now))
+                .min_by_key(|mac| {
+                    (
+                        macs.len() > 1 && !self.has_better_mac((hop, *mac), view, now),
+                        last_checked.is_some_and(|check| *mac <= check.mac),
+                    )
+                });
+            match mac {
                 // The interval restarts when the probe is sent. Until then, each scan requests it.
                 Some(mac) => self.probe_next_hop((hop, mac), view, now),
                 None => self.postpone_next_hop(hop, now),
@@ -144,16 +211,16 @@ impl NeighbourTable {
             .max(now.after(CACHE_MS));
     }
 
-    /// Returns the MAC of a due next hop, unless the next hop is idle or a probe would cost too much.
-    fn mac_to_probe(
+    /// Whether the MAC of a due next hop is in use, and a probe would not cost too much.
+    fn needs_check(
         &self,
-        hop: IpAddr,
+        (hop, mac): Path,
         interval_ms: u64,
         view: &impl View,
         now: Millis,
-    ) -> Option<Mac> {
+    ) -> bool {
         let is_recent = |at| now.since(at) < interval_ms.max(RECENT_MS);
-        let traffic = |mac| {
+        let traffic = || {
             let routed = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
                 .map(|destination: IpAddr| (destination, mac))
                 .into_iter()
@@ -161,21 +228,15 @@ impl NeighbourTable {
             routed.chain([(hop, mac)]).map(|path| view.traffic(path))
         };
         // Without evidence, any next hop with a row may be in use.
-        let is_in_use =
-            |mac: &Mac| traffic(*mac).any(|seen| seen.is_none_or(|seen| is_recent(seen.sent_at)));
-
-        // If the routers disagree, the MAC that has sent the latest frame is the less doubtful one.
-        let latest = view.other_claim(hop, Mac::BROADCAST).map(|claim| claim.mac);
-        let macs = view.macs_in_use(hop).into_iter();
-        let mac = macs
-            .filter(is_in_use)
-            .min_by_key(|mac| Some(*mac) == latest)?;
+        if !traffic().any(|seen| seen.is_none_or(|seen| is_recent(seen.sent_at))) {
+            return false;
+        }
 
         let entry = self.entries.get(&hop).copied().unwrap_or_default();
         let is_costly =
             entry.is_disturbed_by_checks() || view.copies_per_reply() >= COPIES_AT_RESUBMIT_LIMIT;
         let is_answered = || {
-            traffic(mac).any(|seen| {
+            traffic().any(|seen| {
                 seen.and_then(|seen| seen.answered_at)
                     .is_some_and(is_recent)
             })
@@ -185,10 +246,14 @@ impl NeighbourTable {
             true if is_answered() => BINDING_AGE_MS,
             true => DISTURBING_PAUSE_MS,
         };
-        let is_due = entry
+        // MACs that take turns share the pause, and each turn can be an interval late.
+        let pause_ms = match view.macs_in_use(hop).len() {
+            0 | 1 => pause_ms,
+            _ => (pause_ms / 2).saturating_sub(interval_ms),
+        };
+        entry
             .last_check
-            .is_none_or(|check| now.since(check.at) >= pause_ms);
-        Some(mac).filter(|_| is_due)
+            .is_none_or(|check| now.since(check.at) >= pause_ms)
     }
 
     /// Requests a probe of a next hop, whatever its traffic.

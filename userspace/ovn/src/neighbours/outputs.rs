@@ -7,6 +7,8 @@ use crate::{base::time::Millis, ids::Mac};
 
 /// Minimum interval between frames, and the timeout of a probe whose MAC is probably dead.
 pub(crate) const FRAME_GAP_MS: u64 = 100;
+/// Retransmission timeout for a MAC that probably works, which allows for slow hosts.
+pub(super) const SLOW_RETRANSMIT_MS: u64 = 400;
 /// Number of unicast probes sent to a MAC (RFC 4861, 10).
 pub(super) const MAX_UNICAST_SOLICIT: u8 = 3;
 /// Window in which a reply is attributed to a preceding request. Linux delays proxy replies by up
@@ -36,7 +38,7 @@ pub enum Update {
         /// The MAC that routers or caches may have instead.
         rejected: Mac,
     },
-    /// A MAC has stopped replying, and another one has its address. Follows `Resolved`.
+    /// A MAC has stopped replying or serving, and another one has its address. Follows `Resolved`.
     Moved(Move),
     /// The probes for a node's address have ended, with the MAC that replied, if any.
     Verified(IpAddr, Option<Mac>),
@@ -89,7 +91,7 @@ impl Decision {
     }
 }
 
-/// An address that has left a MAC which no longer replies.
+/// An address that has left a MAC which no longer replies or serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
     pub(crate) ip: IpAddr,
@@ -136,7 +138,7 @@ pub enum Class {
     Periodic,
     /// The neighbour has sent little or no return traffic, or an earlier probe has failed.
     Routine,
-    /// A replaced MAC whose successor works.
+    /// A replaced MAC whose successor no traffic can judge.
     Replaced,
 }
 

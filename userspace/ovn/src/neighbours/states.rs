@@ -40,8 +40,16 @@ pub(super) enum State {
         trigger: Trigger,
         rival: Option<Rival>,
     },
-    /// `old` has not replied, so requests go to all hosts. `replier` is the best other MAC that has
-    /// replied to them.
+    /// `new` ranks above `old`, so it gets the probes of `old`'s check. Followers that were `pinned`
+    /// to a MAC keep it meanwhile.
+    Switching {
+        old: Mac,
+        new: Mac,
+        trigger: Trigger,
+        pinned: Option<Mac>,
+    },
+    /// The probes have had no reply, so requests go to all hosts. `replier` is the best MAC other than
+    /// `old` that has replied to them.
     Resolving {
         old: Mac,
         trigger: Trigger,
@@ -52,7 +60,7 @@ pub(super) enum State {
     Reachable { mac: Mac, rejected: Option<Mac> },
     /// No host has replied. The routers keep `old`.
     Failed { old: Mac },
-    /// `old` has not replied, so all routers get `new`.
+    /// `old` has not replied or ranks lower, so all routers get `new`.
     Moved { old: Mac, new: Mac },
     /// All routers keep `mac` instead of the rival's.
     Kept { mac: Mac, rival: Rival },
@@ -87,6 +95,9 @@ impl State {
                 old,
                 replier: Some(_),
                 ..
+            }
+            | Self::Switching {
+                pinned: Some(old), ..
             } => Some(Decision::Pending(old)),
             Self::Kept { mac, .. }
             | Self::Reachable {
@@ -114,10 +125,24 @@ impl State {
         }
     }
 
+    /// The best MAC that has replied to a request to all hosts so far.
+    pub(super) const fn best_replier(self) -> Option<Mac> {
+        match self {
+            Self::Reachable { mac, .. }
+            | Self::Moved { new: mac, .. }
+            | Self::Disputed { claimant: mac, .. }
+            | Self::Verifying { claimant: mac, .. } => Some(mac),
+            Self::Resolving { replier, .. } => replier,
+            _ => None,
+        }
+    }
+
     /// The destination MAC of the state's probes, if it needs any.
     pub(super) const fn probed_mac(self) -> Option<Mac> {
         match self {
-            Self::Probing { old: mac, .. } | Self::Verifying { mac, .. } => Some(mac),
+            Self::Probing { old: mac, .. }
+            | Self::Switching { new: mac, .. }
+            | Self::Verifying { mac, .. } => Some(mac),
             Self::Resolving { replier: None, .. } => Some(Mac::BROADCAST),
             _ => None,
         }
@@ -130,9 +155,9 @@ impl State {
                 trigger: Trigger::Conflict,
                 ..
             } => None,
-            Self::Probing { old, trigger, .. } | Self::Resolving { old, trigger, .. } => {
-                Some((old, trigger))
-            }
+            Self::Probing { old, trigger, .. }
+            | Self::Switching { old, trigger, .. }
+            | Self::Resolving { old, trigger, .. } => Some((old, trigger)),
             _ => None,
         }
     }

@@ -5,8 +5,10 @@ use std::{collections::BTreeMap, mem, net::IpAddr};
 use super::{
     Class, Decision, Event, Move, Probe, REPLY_WINDOW_MS, StaticBinding, Stray, Trigger, Update,
     View,
+    checks::follow_up,
     entry::{Entry, RECENT_MS},
     next_hops::NextHops,
+    outputs::SLOW_RETRANSMIT_MS,
     states::{State, TIMER_REPEAT_MS},
     transitions::{self, Facts},
 };
@@ -72,6 +74,10 @@ impl NeighbourTable {
                 entry.timer = Some(now.after(TIMER_REPEAT_MS));
                 self.request_probe(ip, &entry, now);
             }
+            // The next periodic probe must not overtake OVN's rows for an announcement.
+            None if stored.is_none() && self.is_next_hop(ip) => {
+                entry.keep_until(now.after(RECENT_MS))
+            }
             None if stored.is_none() => return,
             None => {}
         }
@@ -81,9 +87,17 @@ impl NeighbourTable {
         } else {
             event
         };
-        entry.record_frame(previous, frame);
-        if facts.is_back {
-            entry.record_return(mac.filter(|mac| Some(*mac) != event.replier()), view, now);
+        entry.record_frame(previous, frame, now);
+        if let (true, State::Kept { mac: back, rival }) = (facts.is_back, entry.state) {
+            let replaced = stored.and_then(|stored| stored.replaced);
+            entry.replaced = replaced.and_then(|replaced| {
+                replaced.after_return(
+                    (back, rival.mac),
+                    self.next_hops.is_other_router(ip, rival.mac),
+                    view,
+                    now,
+                )
+            });
         }
         self.store(ip, entry);
     }
@@ -153,12 +167,15 @@ impl NeighbourTable {
         let failed_at = entry.outage.and_then(|outage| outage.failed_at);
         let binding = view.static_binding(ip).map(|binding| match entry.state {
             // The static bindings may not have received this decision yet.
-            State::Moved { new, .. } => StaticBinding {
+            State::Moved { new, .. } | State::Kept { mac: new, .. } => StaticBinding {
                 mac: new,
                 ..binding
             },
             _ => binding,
         });
+        let ranking = self.ranking(ip, entry, view, now);
+        let replier = event.replier();
+        let check = entry.last_check;
         Facts {
             now,
             elapsed_ms: now.since(entry.since),
@@ -166,45 +183,36 @@ impl NeighbourTable {
             is_mirrored: event.sender().is_some_and(|mac| view.is_mirrored(ip, mac)),
             is_settled: event == Event::Timer && mac.is_none_or(is_settled),
             has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS),
-            is_back: event.replier().is_some_and(|mac| entry.is_back(mac, now)),
-            is_preferred: event
-                .replier()
-                .is_some_and(|mac| self.is_preferred(ip, entry, mac, view)),
+            is_back: replier
+                .zip(mac)
+                .is_some_and(|(replier, mac)| ranking.gives_back(replier, mac)),
+            is_asked: entry.asked.is_some_and(|(mac, at)| {
+                Some(mac) == replier && now.since(at) < SLOW_RETRANSMIT_MS
+            }),
+            is_preferred: check
+                .zip(entry.state.best_replier())
+                .is_some_and(|(check, best)| {
+                    ranking.choose(check.candidates, best, replier).is_some()
+                }),
+            split_mac: check
+                .and_then(|check| check.split_mac)
+                .filter(|mac| entry.source_frame.is_none_or(|(last, _)| last == *mac)),
+            better_mac: check.and_then(|check| check.better).map(|(mac, _)| mac),
             skips_unicast: match event {
-                Event::Check(mac, trigger) => self.skips_unicast(entry, mac, trigger, view, now),
+                Event::Check(mac, trigger) => {
+                    self.skips_unicast(ip, entry, mac, trigger, view, now)
+                }
                 _ => false,
             },
+            lacks_owner: binding.is_some_and(|binding| {
+                binding.mac != binding.node_mac
+                    && view
+                        .traffic((ip, binding.mac))
+                        .is_some_and(|seen| seen.has_failed_since(Millis::default()))
+            }),
             binding,
             verify_at: entry.verify_at,
         }
-    }
-
-    /// Whether `sender` is a more likely owner than the best MAC that has replied so far.
-    fn is_preferred(&self, ip: IpAddr, entry: &Entry, sender: Mac, view: &impl View) -> bool {
-        let (State::Reachable { mac: best, .. }
-        | State::Moved { new: best, .. }
-        | State::Disputed { claimant: best, .. }
-        | State::Verifying { claimant: best, .. }
-        | State::Resolving {
-            replier: Some(best),
-            ..
-        }) = entry.state
-        else {
-            return false;
-        };
-        let Some(check) = entry.last_check else {
-            return false;
-        };
-        // `false` sorts first, and the earlier replier wins a tie. A proxy usually replies late, and
-        // is a router whose MAC another next hop has.
-        let rank = |mac| {
-            (
-                mac != check.mac || entry.may_be_proxy(mac, view),
-                Some(mac) != check.other_mac,
-                self.next_hops.is_other_router(ip, mac),
-            )
-        };
-        rank(sender) < rank(best)
     }
 
     /// Moves the entry to `next`, and reports what that changes.
@@ -219,7 +227,13 @@ impl NeighbourTable {
     ) {
         let previous = mem::replace(&mut entry.state, next);
         entry.since = now;
-        entry.timer = next.timer(now);
+        entry.timer = match next {
+            // Without a mirror, nothing follows the decision after the last reply.
+            State::Kept { mac, .. } if !view.is_mirrored(ip, mac) && self.interval_ms.is_some() => {
+                Some(now.after(REPLY_WINDOW_MS))
+            }
+            _ => next.timer(now),
+        };
         entry.keep_until(now.after(RECENT_MS));
         self.pinned = self.pinned + usize::from(is_pinned(next)) - usize::from(is_pinned(previous));
 
@@ -227,6 +241,12 @@ impl NeighbourTable {
             && next.probed_mac() != Some(mac)
         {
             self.updates.push(Update::Cancel((ip, mac)));
+        }
+        // The timeout of an earlier probe must not end the split.
+        if let State::Split { new, .. } = next
+            && entry.replaced.is_some_and(|replaced| replaced.has(new))
+        {
+            self.updates.push(Update::Cancel((ip, new)));
         }
         let is_new_probe = match (previous, event) {
             // The first frame of this probe is being sent.
@@ -242,6 +262,13 @@ impl NeighbourTable {
             (State::Verifying { .. }, _) => {
                 self.updates.push(Update::Verified(ip, event.replier()));
             }
+            (_, State::Moved { new, .. } | State::Kept { mac: new, .. })
+                if view
+                    .static_binding(ip)
+                    .is_some_and(|binding| binding.mac != new) =>
+            {
+                self.updates.push(Update::Verified(ip, Some(new)));
+            }
             (_, State::Verifying { .. }) => entry.verify_at = now.after(REPLY_WINDOW_MS),
             _ => {}
         }
@@ -256,7 +283,7 @@ impl NeighbourTable {
         if let State::Moved { old, new } = next {
             self.postpone_next_hop(ip, now);
             let outage = entry.outage.filter(|outage| outage.mac == old);
-            if outage.is_some() {
+            if outage.is_some() && !matches!(previous, State::Switching { .. }) {
                 self.left_at.retain(|_, at| now.since(*at) < RECENT_MS);
                 self.left_at.insert(old, now);
             }
@@ -268,7 +295,7 @@ impl NeighbourTable {
                 silent_since: outage.map(|outage| outage.since),
             }));
         }
-        entry.record(previous, event, view, now);
+        entry.record(ip, previous, event, view, now);
     }
 
     /// Requests the probe that the entry's state waits for, if any.
@@ -285,7 +312,10 @@ impl NeighbourTable {
                 old,
                 trigger,
                 replier: None,
-            } => super::checks::request_to_all(ip, entry, old, trigger, now),
+            } => follow_up((ip, Mac::BROADCAST), entry, old, trigger, now),
+            State::Switching {
+                old, new, trigger, ..
+            } => follow_up((ip, new), entry, old, trigger, now),
             _ => return,
         };
         self.updates.push(Update::Probe(probe));
@@ -358,6 +388,14 @@ impl NeighbourTable {
     #[must_use]
     pub fn decision(&self, ip: IpAddr) -> Option<Decision> {
         self.entries.get(&ip)?.state.decision()
+    }
+
+    /// Returns the state of `ip`.
+    #[cfg(test)]
+    pub(crate) fn state(&self, ip: IpAddr) -> impl std::fmt::Debug + Copy + PartialEq + use<> {
+        self.entries
+            .get(&ip)
+            .map_or(State::Stale, |entry| entry.state)
     }
 
     /// Returns whether `mac` is being withheld from any router.

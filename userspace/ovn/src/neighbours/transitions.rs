@@ -1,21 +1,24 @@
 //! The transitions of the neighbour table.
 //!
-//! Every router must end with a MAC that replies. If several MACs do, it must end with the MAC
-//! that it would have without the agent. A *stray* frame is one that the followers would not have
-//! learnt from in that case.
+//! Every router must end with a MAC that replies. If several MACs do, it must end with the one that
+//! serves, or else with the MAC that it would have without the agent. A *stray* frame is one that
+//! the followers would not have learnt from in that case.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
-//! | any | the replaced MAC replies | kept, with that MAC |
+//! | any | the replaced MAC replies, and ranks higher | kept, with that MAC |
+//! | stale, claimed | a MAC replies to a probe that is no longer needed | kept |
 //! | any | an announcement or a reply carries another MAC | claimed |
 //! | any | a stray frame carries another MAC | probing |
-//! | stale, failed, kept, split | healing starts a check | probing; resolving if a probe would show nothing |
+//! | stale, failed, kept, split | healing starts a check | probing; switching if another MAC ranks higher; resolving if a probe would show nothing |
 //! | claimed, moved, kept, split | OVN writes another MAC into the source's row, a second or more later | stale |
 //! | claimed, moved, kept, split | the timer fires, and all rows have the followers' MAC | stale |
 //! | probing | the old MAC replies | stale; kept or split if it has a rival |
 //! | probing, resolving | an announcement carries another MAC | kept, with that MAC |
 //! | probing | timeout | moved after a stray frame, else resolving |
-//! | resolving | the old MAC replies | reachable |
+//! | switching | the better MAC replies | moved |
+//! | switching | timeout | resolving |
+//! | resolving | the old MAC replies | reachable; split if the check began in a split |
 //! | resolving | another MAC replies, and the old one does not follow | moved |
 //! | resolving | timeout | failed |
 //! | failed | a late reply carries another MAC | moved |
@@ -46,7 +49,7 @@ use super::{
         LATE_WRITE_MS, Rival,
         State::{
             self, Claimed, Disputed, Failed, Kept, Moved, Probing, Reachable, Resolving, Split,
-            Stale, Verifying,
+            Stale, Switching, Verifying,
         },
     },
 };
@@ -75,12 +78,20 @@ pub(super) struct Facts {
     pub(super) is_settled: bool,
     /// Whether a request to all hosts has just had no reply at all.
     pub(super) has_failed: bool,
-    /// Whether the sender had the address until it stopped replying.
+    /// Whether the sender has lost the address, and ranks above its successor.
     pub(super) is_back: bool,
+    /// Whether the sender has just had a unicast probe.
+    pub(super) is_asked: bool,
+    /// The MAC that the last check asks in place of the checked one.
+    pub(super) better_mac: Option<Mac>,
     /// Whether the sender is a more likely owner than the best replier so far.
     pub(super) is_preferred: bool,
     /// Whether a unicast probe would show nothing. Only known for [`Check`].
     pub(super) skips_unicast: bool,
+    /// Whether the static bindings have a MAC that has never served, such as a proxy's.
+    pub(super) lacks_owner: bool,
+    /// The source's MAC, if the last check began in a split and has not asked that MAC.
+    pub(super) split_mac: Option<Mac>,
     pub(super) binding: Option<StaticBinding>,
     /// The earliest time at which a new claim to a node's address may be verified.
     pub(super) verify_at: Millis,
@@ -138,6 +149,15 @@ pub(super) fn next(state: State, event: Event, facts: &Facts) -> Option<State> {
     let Some(binding) = facts.binding else {
         return next_for_neighbour(state, event, facts);
     };
+    // The ranking has chosen the sender, and its reply is the verification.
+    let is_chosen = matches!(state, Switching { new, .. } if event.replier() == Some(new));
+    if is_chosen || (facts.is_back && !matches!(state, Disputed { .. } | Verifying { .. })) {
+        return next_for_neighbour(state, event, facts);
+    }
+    // The followers have this MAC already, even if the source has a claimant's.
+    if state == Stale && matches!(event, Reply(mac) | StrayFrame(mac, _) if mac == binding.mac) {
+        return None;
+    }
     if is_for_verification(state, event, binding) {
         return next_for_node(state, event, binding, facts);
     }
@@ -162,18 +182,28 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
         // The replaced MAC was slow, or has been away while a proxy replied for it.
         (_, Reply(mac) | StrayFrame(mac, Stray::Reply))
             if facts.is_back && is_other(mac) => facts.keep(mac, facts.mac?),
+        // The reply to our probe has crossed an announcement, or the successor's first answer.
+        (Stale | Claimed { .. }, Reply(mac) | StrayFrame(mac, Stray::Reply))
+            if facts.is_asked && is_other(mac) => facts.keep(facts.mac?, mac),
         // No host has replied to the last requests, so the old MAC needs no further probe.
         (Failed { old } | Probing { old, .. }, StrayFrame(new, Stray::Reply))
         | (Resolving { old, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
             if facts.has_failed && new != old => Moved { old, new },
 
         (Probing { old, trigger, rival }, _) => next_while_probing(old, trigger, rival, event, facts)?,
+        (Switching { old, new, trigger, .. }, _) => match event {
+            Reply(mac) | StrayFrame(mac, Stray::Reply) if mac == new => Moved { old, new },
+            Claim(mac) if mac != new => facts.keep(mac, new),
+            Timeout(mac) if mac == new => Resolving { old, trigger, replier: None },
+            CheckCancelled => Stale,
+            _ => return None,
+        },
         (Resolving { old, trigger, replier }, _) => match event {
             Reply(mac) | StrayFrame(mac, Stray::Reply) if replier.is_none() || is_preferred => {
-                if mac == old {
-                    Reachable { mac, rejected: replier }
-                } else {
-                    Resolving { old, trigger, replier: Some(mac) }
+                match facts.split_mac {
+                    _ if mac != old => Resolving { old, trigger, replier: Some(mac) },
+                    Some(new) => Split { old, new },
+                    None => Reachable { mac, rejected: replier },
                 }
             }
             Claim(mac) if mac != old => facts.keep(mac, old),
@@ -242,6 +272,10 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
 /// The state in which healing checks `old`. A pinned MAC stays pinned.
 #[rustfmt::skip]
 fn start_check(state: State, old: Mac, trigger: Trigger, facts: &Facts) -> Option<State> {
+    if let Some(new) = facts.better_mac {
+        let pinned = state.decision().map(Decision::follower_mac);
+        return Some(Switching { old, new, trigger, pinned });
+    }
     let rival = match state {
         Kept { rival, .. } => Some(rival),
         Split { old: mac, new } if mac == old => Some(facts.rival(new, LearntBySource)),
@@ -268,7 +302,13 @@ fn next_while_probing(
         // Healing checks the MAC, and only a reply proves it.
         return Some(match event {
             Reply(mac) | StrayFrame(mac, Stray::Reply) if mac == old => kept(old, rival),
+            // The source has returned to `old`, so a split does not resume.
+            Claim(mac) | StrayFrame(mac, LearntBySource) if mac == old => {
+                Probing { old, trigger, rival: Some(facts.rival(rival?.mac, Stray::Reply)) }
+            }
             _ if event.sender() == Some(old) => return None,
+            StrayFrame(mac, frame)
+                if rival.is_some_and(|rival| rival.mac == mac && frame < rival.frame) => return None,
             Claim(mac) => facts.keep(mac, old),
             // The sender replies to another request, and may be a proxy. So `old` is not rejected.
             Reply(mac) => claimed(mac),
@@ -306,6 +346,11 @@ fn is_for_verification(state: State, event: Event, binding: StaticBinding) -> bo
         // The most likely owner among the repliers becomes the claimant.
         (Resolving { .. }, _) if event.replier().is_some() => false,
         (Disputed { .. } | Verifying { .. }, _) | (_, Inherited(_)) => true,
+        // A proxy replies to our request after the node.
+        (
+            Reachable { .. } | Moved { .. } | Kept { .. } | Probing { .. },
+            StrayFrame(_, Stray::Reply),
+        ) => false,
         _ => event.sender().is_some_and(|mac| {
             let is_checked = state.check().is_some_and(|(old, _)| old == mac);
             mac != binding.mac && !is_checked
@@ -325,7 +370,9 @@ fn next_for_node(
     let StaticBinding { node_mac, mac: bound } = binding;
     let claimant = event.sender().filter(|mac| *mac != bound && !mac.is_multicast());
     Some(match (state, event) {
-        (Disputed { claimant, retries, .. }, Timer) => Verifying { mac: node_mac, claimant, retries },
+        (Disputed { claimant, retries, .. }, Timer) => {
+            Verifying { mac: if facts.lacks_owner { claimant } else { node_mac }, claimant, retries }
+        }
         (Verifying { mac, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
             if new == mac || new == node_mac => {
             if new == bound { Stale } else { Moved { old: bound, new } }

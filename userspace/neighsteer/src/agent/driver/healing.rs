@@ -126,7 +126,7 @@ impl Driver {
         let node_changes = self.nodes.as_mut().map(|nodes| nodes.macs.take_changes());
         for ((bridge, ip), change) in node_changes.into_iter().flatten() {
             self.feed_table(&bridge, |healer, node, now| match change {
-                NodeChange::Replaced => healer.forget(ip, node, now),
+                NodeChange::Replaced => healer.forget(ip, now),
                 NodeChange::Inherited(mac) => healer.on_event(ip, Event::Inherited(mac), node, now),
             });
         }

@@ -1,5 +1,5 @@
 //! Collects healing input from an uplink's eBPF program: reports of unanswered traffic, and replies
-//! to probes.
+//! to probes. Also follows the host's own neighbour entries.
 //!
 //! A *path* is a neighbour's IP address together with the MAC that packets for it are sent to. A
 //! path that carries no return traffic suggests that the MAC is stale.
@@ -8,11 +8,17 @@ use std::{
     collections::BTreeMap,
     iter,
     net::IpAddr,
+    sync::Arc,
     task::{Context, Poll},
 };
 
+use neighsteer_datapath::netlink::watch_neighbours;
 use neighsteer_ovn::neighbours::{NeighbourTable, Path, Traffic};
-use tokio::io::{Interest, unix::AsyncFd};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    sync::watch,
+    task::JoinSet,
+};
 
 use crate::{
     agent::{
@@ -38,9 +44,28 @@ pub(super) struct Evidence {
     has_backlog: bool,
     /// Whether the program sees the traffic in both directions.
     tracks_paths: bool,
+    /// The host's interface and its neighbour entries. Dropping this ends the task that reads them.
+    host_entries: Option<(Arc<str>, watch::Receiver<BTreeMap<IpAddr, Mac>>)>,
 }
 
 impl Evidence {
+    /// Follows the host's neighbour entries on `interface`, or stops.
+    pub(super) fn watch_host(&mut self, interface: Option<&Arc<str>>, tasks: &mut JoinSet<()>) {
+        if self.host_entries.as_ref().map(|(name, _)| name) == interface {
+            return;
+        }
+        self.host_entries = interface.map(|name| {
+            let (sender, receiver) = watch::channel(BTreeMap::new());
+            tasks.spawn(watch_neighbours(Arc::clone(name), sender));
+            (Arc::clone(name), receiver)
+        });
+    }
+
+    pub(super) fn host_mac(&self, ip: IpAddr) -> Option<Mac> {
+        let (_, entries) = self.host_entries.as_ref()?;
+        entries.borrow().get(&ip).copied()
+    }
+
     /// Reopens the uplink's maps if they have changed, and configures which traffic the program
     /// tracks.
     ///

@@ -167,6 +167,19 @@ impl View for NodeView<'_> {
         self.inputs.monitor.other_claim(self.group, ip, mac)
     }
 
+    fn host_mac(&self, ip: IpAddr) -> Option<Mac> {
+        self.evidence.host_mac(ip)
+    }
+
+    fn last_announcement(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
+        self.inputs.monitor.last_announcement(self.group, ip)
+    }
+
+    fn follower_has(&self, ip: IpAddr, mac: Mac) -> bool {
+        let mut rows = self.row_macs(ip).into_iter();
+        rows.any(|(port, row_mac)| row_mac == mac && port != self.group.source.ofport)
+    }
+
     fn copies_per_reply(&self) -> usize {
         // A bridge that nobody steers copies each reply to every router.
         if self.inputs.is_mirrored || self.inputs.is_steered_by_other {

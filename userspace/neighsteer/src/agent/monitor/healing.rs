@@ -44,6 +44,21 @@ impl NeighbourMonitor {
             .flat_map(|bridge| bridge.gateway.host_addresses())
     }
 
+    /// Returns the MAC that has announced `address` last on the gateway VLAN, and when.
+    pub(crate) fn last_announcement(
+        &self,
+        group: &BridgeGroup,
+        address: IpAddr,
+    ) -> Option<(Mac, Millis)> {
+        let vlan = group.gateway_vlan.unwrap_or_default();
+        let neighbours = &self.bridges.get(&group.bridge)?.neighbours;
+        let claims = neighbours.get(VlanAddress { vlan, address })?.claims.iter();
+        let (at, mac) = claims
+            .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)))
+            .max()?;
+        Some((mac, at))
+    }
+
     /// Returns the latest ARP or NDP claim for `address` on the gateway VLAN with a MAC other than
     /// `mac`.
     pub(crate) fn other_claim(

@@ -89,7 +89,9 @@ impl Claim {
     }
 
     /// When this MAC last sent an announcement, accurate to one reading interval.
-    pub(crate) const fn last_announcement(&self) -> Option<Millis> {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn last_announcement(&self) -> Option<Millis> {
         self.announced_at
     }
 

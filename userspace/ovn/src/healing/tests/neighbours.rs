@@ -29,13 +29,12 @@ fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
 }
 
 #[test]
-fn replaced_mac_is_probed_for_ten_minutes_with_growing_pauses() {
+fn replaced_mac_is_not_probed_while_its_successor_answers() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
         world.advance_ms(2_100);
-        assert!((25..40).contains(&world.frames_in(600_000).len()));
         assert_eq!(world.frames_in(700_000), []);
         assert!(
             world
@@ -52,10 +51,12 @@ fn announcement_of_new_mac_ends_probes_of_replaced_mac() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
-        world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
-        world.advance_ms(10_000);
+        world.hosts.insert(HOST, vec![Host::arp_only(NEW_MAC)]);
+        world.advance_ms(5_000);
+        let probe = Frame::Probe(HOST, OLD_MAC);
+        assert!(world.frames_in(5_000).contains(&probe));
         world.receive(HOST, Event::Claim(NEW_MAC));
-        assert_eq!(world.frames_in(60_000), []);
+        assert!(!world.frames_in(60_000).contains(&probe));
     }
 }
 
@@ -492,7 +493,7 @@ fn repair_is_reported_only_once_rows_can_be_written() {
 }
 
 #[test]
-fn former_holder_that_replies_but_does_not_serve_keeps_rows_only_briefly() {
+fn former_holder_that_replies_but_does_not_serve_gets_no_rows() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
@@ -501,7 +502,6 @@ fn former_holder_that_replies_but_does_not_serve_keeps_rows_only_briefly() {
         world
             .hosts
             .insert(HOST, vec![Host::two_way(NEW_MAC), Host::arp_only(OLD_MAC)]);
-        world.advance_ms(10_000);
         for _ in 0..600 {
             world.advance_ms(1_000);
             assert!(world.all_rows_have(HOST, NEW_MAC));
@@ -510,7 +510,7 @@ fn former_holder_that_replies_but_does_not_serve_keeps_rows_only_briefly() {
 }
 
 #[test]
-fn host_gets_rows_back_from_proxy_that_answers_its_traffic() {
+fn proxy_that_answers_the_traffic_keeps_the_rows() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
@@ -521,7 +521,7 @@ fn host_gets_rows_back_from_proxy_that_answers_its_traffic() {
             .insert(HOST, vec![Host::two_way(PROXY_MAC), Host::two_way(OLD_MAC)]);
         world.advance_ms(1_100);
         for _ in 0..600 {
-            assert!(world.all_rows_have(HOST, OLD_MAC));
+            assert!(world.all_rows_have(HOST, PROXY_MAC));
             world.advance_ms(1_000);
         }
     }

@@ -171,6 +171,14 @@ impl<'a> Play<'a> {
                 }
             }
             Fault::AwayBehindProxy(ms) => {
+                // Without answers, a long absence looks like a move unless the proxy is a next hop.
+                if self.limit_ms(true) > 5_000 && ms > 10_000 {
+                    self.world.node.next_hops.insert(ip(2));
+                    self.world.set_all_rows(ip(2), PROXY_MAC);
+                    self.world
+                        .hosts
+                        .insert(ip(2), vec![Host::arp_only(PROXY_MAC)]);
+                }
                 self.world
                     .hosts
                     .insert(self.address, vec![Host::arp_only(PROXY_MAC)]);
@@ -245,6 +253,7 @@ proptest! {
             play.world.advance_ms(6_000);
             play.world.losses.clear();
             play.world.inbound.clear();
+            play.world.node.next_hops.remove(&ip(2));
             play.set_owner(Some(play.owner));
             prop_assert!(play.heals_within(3_000), "{fault:?}: {}", play.describe());
         }
