@@ -262,12 +262,18 @@ fn default_mode_does_not_warn_about_probes() {
     assert_eq!(mode["setting"], "auto");
     // "asked" means that bindings are mirrored on demand.
     assert_eq!(mode["in_use"], "asked");
-    let status = rig.query(&["status", "--details"]).output().unwrap().stdout;
-    let doctor = rig.run(&[&["doctor"], &STEER[..]].concat()).stdout;
-    for (output, mirror_heading) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
-        let text = String::from_utf8(output).unwrap();
-        assert!(text.contains(mirror_heading), "{text}");
-        let probe_warning = "expect up to";
-        assert!(!text.contains(probe_warning), "{text}");
-    }
+    assert_eq!(mode["warning"], json!(null));
+    assert_eq!(mode["expected_probes"], json!(null));
+
+    let status = run_checked(&mut rig.query(&["status", "--details"]));
+    assert!(status.contains("mirror br-ex: "), "{status}");
+    assert!(!status.contains("warning: bridge br-ex"), "{status}");
+
+    let doctor = String::from_utf8(rig.run(&[&["doctor"], &STEER[..]].concat()).stdout).unwrap();
+    let verdicts: Vec<_> = doctor
+        .lines()
+        .filter(|line| line.contains("mirror on br-ex: "))
+        .filter_map(|line| line.split_whitespace().next())
+        .collect();
+    assert_eq!(verdicts, ["ok"], "{doctor}");
 }

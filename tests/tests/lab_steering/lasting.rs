@@ -7,14 +7,15 @@
 use std::{
     collections::BTreeSet,
     net::IpAddr,
+    thread,
     time::{Duration, Instant},
 };
 
 use neighsteer_tests::{
     frames::Mac,
     lab::{
-        BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Release,
-        wait_until,
+        BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, OvnVersion,
+        Release, wait_until,
     },
     redirects::Failovers,
 };
@@ -40,24 +41,78 @@ const SERVICE_REQUEST_FLOW: &str = "priority=111,";
 /// Half the steering lease. No flow can expire during a trial that finishes within this time.
 const MAX_TRIAL_TIME: Duration = Duration::from_millis(1_500);
 
+/// Returns how many frames the router of a UDN without pods has sent, which are gratuitous ARPs.
+fn announcements(lab: &Lab) -> u64 {
+    let port = lab.ofport(&Network(50).patch_port()).unwrap().to_string();
+    let stats = lab.ofctl_on(BRIDGE, &["dump-ports"], &[&port]).unwrap();
+    let (_, received) = stats.split_once("rx pkts=").unwrap();
+    received.split_once(',').unwrap().0.parse().unwrap()
+}
+
 /// Waits until the new UDN routers have sent their last gratuitous ARP. OVN 25.03 ignores their
-/// option `disable_garp_rarp`, and a burst from all routers can stall ovs-vswitchd for seconds.
+/// option `disable_garp_rarp`, and a burst from all routers costs packets, also without the agent.
 fn wait_for_startup_announcements(lab: &Lab) {
     const MAX_BACKOFF: Duration = Duration::from_secs(16);
-    let port = lab.ofport(&Network(1).patch_port()).unwrap().to_string();
-    let (mut last_count, mut last_change) = (String::new(), Instant::now());
+    let (mut last_count, mut last_change) = (0, Instant::now());
     wait_until(4 * TIMEOUT, "OVN's announcements to end", || {
-        let stats = lab.ofctl_on(BRIDGE, &["dump-ports"], &[&port]).unwrap();
-        let (_, received) = stats.split_once("rx pkts=").unwrap();
-        let (count, _) = received.split_once(',').unwrap();
+        let count = announcements(lab);
         if count != last_count {
-            (last_count, last_change) = (count.to_owned(), Instant::now());
+            (last_count, last_change) = (count, Instant::now());
         }
         (last_change.elapsed() > MAX_BACKOFF)
             .then_some(())
-            .ok_or(stats)
+            .ok_or(count)
     })
     .unwrap();
+}
+
+/// Pings new neighbours while OVN repeats its announcements, and returns how many pings are lost.
+fn losses_during_announcements(lab: &Lab, pods: [u16; 4], subnet: u8) -> usize {
+    let hosts: Vec<_> = (1..=40)
+        .map(|host| IpAddr::from([172, 18, subnet, host]))
+        .collect();
+    for host in &hosts {
+        lab.add_external_host(*host).unwrap();
+    }
+    let before = announcements(lab);
+    let lost: Vec<_> = thread::scope(|scope| {
+        let mut pings = Vec::new();
+        for (host, pod) in hosts.into_iter().zip(pods.into_iter().cycle()) {
+            // Four new neighbours per second fit OVN's meter.
+            thread::sleep(Duration::from_millis(250));
+            let ping = move || lab.ping(Network(pod), host, Duration::from_secs(10));
+            pings.push((pod, scope.spawn(ping)));
+        }
+        pings
+            .into_iter()
+            .filter_map(|(pod, ping)| ping.join().unwrap().unwrap().is_none().then_some(pod))
+            .collect()
+    });
+    assert!(announcements(lab) > before, "OVN has sent no burst");
+    println!("the networks of the lost pings: {lost:?}");
+    lost.len()
+}
+
+/// The control for [`wait_for_startup_announcements`]. Without the agent, the first networks lose
+/// pings to the bursts, and the last networks also to the resubmit limit.
+#[test]
+fn bursts_of_announcements_cost_fewer_connections_than_without_agent() {
+    let pods = [1, 2, 99, 100];
+    let builder = Lab::builder().version(OvnVersion::V25_03).shuffle(false);
+    let rig = Rig::from_lab(builder.udns(100).pods_on_networks(pods).start().unwrap());
+    let repeat_bursts = "external_ids:garp-max-timeout-sec=8";
+    rig.lab
+        .vsctl(["set", "Open_vSwitch", ".", repeat_bursts])
+        .unwrap();
+
+    let without_agent = losses_during_announcements(&rig.lab, pods, 10);
+    let _agent = rig.steering_agent();
+    rig.wait_for_lease();
+    let with_agent = losses_during_announcements(&rig.lab, pods, 11);
+    assert!(
+        with_agent < without_agent,
+        "{with_agent} pings were lost with the agent, and {without_agent} without it"
+    );
 }
 
 #[test]

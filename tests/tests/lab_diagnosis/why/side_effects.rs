@@ -3,6 +3,7 @@
 //! that the routers were already using.
 
 use std::{
+    collections::VecDeque,
     net::IpAddr,
     process::Stdio,
     sync::atomic::{AtomicBool, Ordering},
@@ -13,12 +14,14 @@ use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket
 use neighsteer_tests::{
     control_plane::wait_for_meter_refill,
     exit_code::{EXIT_ERROR, EXIT_FAULT},
+    frames::Mac,
     lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
     stream::with_background_task,
     tools::run_checked,
 };
 use nix::{
+    net::if_::if_nametoindex,
     sys::signal::{Signal, kill},
     unistd::{Pid, read},
 };
@@ -28,6 +31,8 @@ use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// The IDs of the default network and the two UDNs that `start_node` creates.
 const ALL_NETWORKS: [u16; 3] = [0, 1, 2];
+/// How long the firewall of `count_probe_broadcasts` takes to reply.
+const FIREWALL_DELAY: Duration = Duration::from_millis(400);
 
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
 fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
@@ -117,16 +122,49 @@ fn count_probe_broadcasts(
     };
 
     let firewall = [(MAC_B, address)];
-    let delay = Duration::from_millis(400);
     let run = || {
         with_background_task(count_broadcasts, || {
             run_why(rig, &format!("tenant-1 {address}"))
         })
     };
-    let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
+    let (broadcasts, output) = with_responders(&rig.lab, &firewall, FIREWALL_DELAY, run).unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("2 hosts answer"), "{text}");
     broadcasts
+}
+
+/// Watches the host's requests for `address` until `stop` is set. Returns the longest time by which
+/// the machine has delayed a reply of the server or the firewall.
+fn longest_stall(lab: &Lab, address: IpAddr, server: Mac, stop: &AtomicBool) -> Duration {
+    let open = || {
+        (
+            NeighborSocket::open().unwrap(),
+            if_nametoindex("br-ex").unwrap(),
+        )
+    };
+    let (socket, bridge) = lab.node_netns().enter(open).unwrap();
+    // Each host's MAC and delay, and the times at which its outstanding replies are due.
+    let mut hosts = [(server, Duration::ZERO), (MAC_B, FIREWALL_DELAY)]
+        .map(|(mac, delay)| (mac, delay, VecDeque::new()));
+    let mut longest = Duration::ZERO;
+    while !stop.load(Ordering::Relaxed) {
+        let frame = socket.next_frame(Instant::now() + FIREWALL_DELAY).unwrap();
+        let Some(frame) = frame.filter(|frame| frame.interface_index == bridge as usize) else {
+            continue;
+        };
+        let (destination, source) = (&frame.bytes[..6], &frame.bytes[6..12]);
+        for (mac, delay, due_times) in &mut hosts {
+            let is_for_host = destination == mac.0 || destination == [0xff; 6];
+            if frame.is_outgoing && is_for_host && is_request(&frame.bytes, address) {
+                due_times.push_back(Instant::now() + *delay);
+            } else if source == mac.0
+                && let Some(due) = due_times.pop_front()
+            {
+                longest = longest.max(due.elapsed());
+            }
+        }
+    }
+    longest
 }
 
 #[test]
@@ -134,13 +172,23 @@ fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    // Retry, because an ovs-vswitchd stall can cause an extra request.
-    eventually("two broadcasts", || {
-        match count_probe_broadcasts(&rig, address, |_broadcast_number, _request| {}) {
-            2 => Ok(()),
-            broadcasts => Err(broadcasts),
+    let mac = server.mac();
+    // `why` rightly asks again if two replies in a row are 500 ms late in all.
+    let harmful_stall = Duration::from_millis(250);
+    let broadcasts = eventually("a probe that no stall has prolonged", || {
+        let (stall, broadcasts) = with_background_task(
+            |stop| longest_stall(&rig.lab, address, mac, stop),
+            || count_probe_broadcasts(&rig, address, |_broadcast_number, _request| {}),
+        );
+        if stall > harmful_stall && broadcasts > 2 {
+            Err(format!(
+                "{broadcasts} broadcasts, with a stall of {stall:?}"
+            ))
+        } else {
+            Ok(broadcasts)
         }
     });
+    assert_eq!(broadcasts, 2);
 }
 
 /// OVN, the host and the agent can all send unrelated unicast probes while `why` is running.
