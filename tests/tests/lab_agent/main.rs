@@ -8,6 +8,7 @@ mod exclusion;
 mod handover;
 mod hangs;
 mod host_folders;
+mod host_port;
 mod layouts;
 mod lifecycle;
 mod mirroring;

@@ -222,11 +222,11 @@ fn one_shot_commands_find_the_representor() {
     assert!(flows.contains("# bridge br-ex, 14 flows"), "{flows}");
     let audit = run("audit");
     assert!(!audit.contains("static entry"), "{audit}");
-    // Without `--mode dpu`, the representor looks like a second candidate for the uplink.
+    // Without `--mode dpu`, the lab's flows to `LOCAL` contradict the representor's FDB entry.
     let without_mode = rig.run(&["topology"]);
     let without_mode = String::from_utf8_lossy(&without_mode.stdout).into_owned();
     assert!(
-        without_mode.contains("its uplink is one of"),
+        without_mode.contains("different ports for the host (br-ex, pf0hpf)"),
         "{without_mode}"
     );
 }

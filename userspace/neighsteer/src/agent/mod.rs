@@ -11,6 +11,7 @@ mod driver;
 pub mod ebpf;
 pub(crate) mod errors;
 pub(crate) mod healing;
+pub(crate) mod host_ports;
 pub(crate) mod messages;
 pub mod mode;
 pub mod model;

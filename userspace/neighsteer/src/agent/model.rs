@@ -14,7 +14,9 @@ use crate::{
     ovsdb::Change,
     plan::{BridgePlan, Gates, Install, plan},
     rows::{Applied, Rows, Table},
-    topology::{self, Dpu, Incumbents, LocalRouter, SkipReason, Skipped, Topology},
+    topology::{
+        self, Dpu, HostAnswers, HostQuery, Incumbents, LocalRouter, SkipReason, Skipped, Topology,
+    },
 };
 
 /// Desired state for every bridge on the node, keyed by name. An empty plan removes everything the
@@ -70,6 +72,13 @@ pub struct Model {
     /// On a DPU, the host's representors and address; `None` on other nodes. The next
     /// [`Model::rebuild`] uses it.
     pub(crate) dpu: Option<Dpu>,
+    /// The bridges that must be asked for the host's port, as of the last [`Model::rebuild`].
+    pub(crate) host_queries: BTreeSet<HostQuery>,
+    /// What those bridges have said. The next [`Model::rebuild`] uses it.
+    pub(crate) host_answers: HostAnswers,
+    /// Whether no flows are planned from this model, so that it can keep a bridge whose settings
+    /// name the wrong port for the host.
+    pub(crate) only_observes: bool,
     /// The most recent source for each bridge. This lets a group keep its source if it disappears
     /// briefly, for example while the switch restarts.
     pub incumbents: Incumbents,
@@ -158,10 +167,14 @@ impl Model {
 
     /// Recomputes the topology from the rows. Returns whether it has changed.
     pub fn rebuild(&mut self) -> bool {
-        let topology = match &self.dpu {
-            Some(dpu) => topology::build_on_dpu(&self.rows, &self.incumbents, dpu),
-            None => topology::build(&self.rows, &self.incumbents),
-        };
+        let (topology, host_queries) = topology::build_with_answers(
+            &self.rows,
+            &self.incumbents,
+            self.dpu.as_ref(),
+            &self.host_answers,
+            self.only_observes,
+        );
+        self.host_queries = host_queries;
         let changed = topology != self.topology;
         let bridges: BTreeSet<_> = self
             .rows
@@ -216,7 +229,7 @@ impl Model {
     }
 
     /// Warns about bridges that have gateway routers but cannot be observed or steered because they
-    /// lack an uplink or, on a DPU, a host representor. Other bridges are unaffected.
+    /// lack an uplink or a known port of the host. Other bridges are unaffected.
     ///
     /// # Errors
     /// If a bridge lacks an uplink and no other bridge has a group. A missing representor is not an

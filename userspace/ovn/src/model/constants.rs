@@ -53,3 +53,6 @@ pub(crate) const BINDING_AGE_MS: u64 = 300_000;
 /// Priority of the flow with which ovnkube drops the default network's gratuitous ARP while it starts
 /// or is stopped, because SNAT rules of EgressIPs that have moved may be left.
 pub const DROP_GARP_PRIORITY: u16 = 498;
+
+/// The default cookie of ovnkube-node's flows.
+pub(crate) const OVNKUBE_COOKIE: crate::openflow::Cookie = crate::openflow::Cookie(0xdef_f105);

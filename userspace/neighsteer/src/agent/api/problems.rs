@@ -59,6 +59,15 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         } else {
             "no bridge is steered; `neighsteer topology` says what was left out, and why"
         }));
+        for skipped in &status.skipped {
+            if status
+                .steering
+                .iter()
+                .any(|steering| *steering.bridge == *skipped.object)
+            {
+                problems.push(Problem::new(format!("bridge {skipped}")));
+            }
+        }
     }
 
     if let Some(lock) = status.mirror_lock {

@@ -1,4 +1,4 @@
-//! Keeps the topology up to date on a DPU as the host's representors and address change.
+//! Keeps the topology up to date as the host's port and, on a DPU, its address change.
 
 use anyhow::Context as _;
 
@@ -19,6 +19,16 @@ pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch
 }
 
 impl Driver {
+    /// Rebuilds the groups after a bridge has named other ports for the host.
+    pub(super) fn on_host_ports_read(&mut self) {
+        self.model
+            .host_answers
+            .clone_from(&self.host_ports.answers.borrow());
+        if rebuild_groups(&mut self.model, self.dpu_host.as_mut()) {
+            self.on_groups_changed();
+        }
+    }
+
     /// On a DPU, rebuilds the groups and checks the eBPF attachments after interfaces were added,
     /// removed or renamed.
     pub(super) fn on_links_changed(&mut self) {

@@ -38,6 +38,7 @@ use super::{
     dpu::representors::HostSide,
     ebpf::attach::Attachments,
     healing::{Healers, RepairLog},
+    host_ports::HostPortWatch,
     model::Model,
     monitor::NeighbourMonitor,
     process::{lock, watchdog::Activity},
@@ -72,6 +73,7 @@ struct Driver {
     dpu_host: Option<HostSide>,
     /// Netlink interface events that keep `dpu_host` up to date.
     link_watch: Option<LinkWatch>,
+    host_ports: HostPortWatch,
     /// `None` if `disable-udn-arp-ndp-flood` is off, in which case the agent never writes to the
     /// southbound database.
     mirrors: Option<Mirrors>,
@@ -170,6 +172,7 @@ impl Driver {
                     read?;
                     self.on_sysfs_read();
                 }
+                Ok(()) = self.host_ports.answers.changed() => self.on_host_ports_read(),
                 // Only wakes the loop; `run_pending_work` sends the writes.
                 () = or_pending(next_write_due.map(|due| sleep_until(due.into()))) => {}
                 Some(outcome) = self.attachments.next_outcome() => {
@@ -204,6 +207,7 @@ impl Driver {
     /// plan, and sends the transactions and probes that are due.
     fn run_pending_work(&mut self) {
         let _activity = Activity::begin("building transactions");
+        self.host_ports.set_queries(&self.model.host_queries);
         self.update_suspension();
         self.run_healers();
         self.update_resolvers();

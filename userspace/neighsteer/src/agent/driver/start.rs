@@ -35,6 +35,7 @@ use crate::{
         },
         ebpf::{attach::Attachments, drop_support::warn_if_cannot_drop},
         healing::{Healers, RepairLog},
+        host_ports::{self, HostPortWatch},
         mode::NodeMode,
         model::Model,
         monitor::NeighbourMonitor,
@@ -47,6 +48,7 @@ use crate::{
     },
     datapath::netlink::LinkWatch,
     openflow::Switch,
+    plan::Install,
     redirect::Routing,
     sources,
 };
@@ -82,12 +84,14 @@ async fn load_node(
     let mut model = Model::default();
     // Prefer the source routers that the previous run chose.
     model.incumbents = state.sources();
+    model.only_observes = !config.gates.steering() && config.install == Install::Overlay;
     let mut routing = Routing::default();
     for batch in batches {
         model.apply(&batch.changes);
         routing.apply(&batch.changes);
     }
     representors::read_and_rebuild(&mut model, dpu_host).await?;
+    host_ports::read_missing(&mut model, switch.rundir()).await;
     if let Err(error) = model.check_bridges() {
         tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
     }
@@ -260,6 +264,7 @@ pub(crate) async fn run_with(
     let database_statuses = initial_statuses(&databases);
     let mut driver = Driver {
         lookup,
+        host_ports: HostPortWatch::start(&model, ovs_run_directory),
         scans: ScanLimiter::start(&config, &databases.chassis),
         config,
         databases,

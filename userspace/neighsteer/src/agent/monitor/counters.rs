@@ -37,6 +37,8 @@ pub(super) struct Interfaces {
     pub(super) other_ports: Vec<Arc<str>>,
     /// Uplink interfaces to check for carrier, including any without an eBPF program.
     pub(super) links: Vec<Arc<str>>,
+    /// The node's addresses, if another interface than the bridge's own has them.
+    pub(super) addresses_off_bridge: Vec<IpAddr>,
 }
 
 /// One bridge's part of a [`Reading`].
@@ -144,15 +146,18 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
 }
 
 fn read_netlink(host: &Host, bridge: &str, interfaces: &Interfaces) -> NetlinkReading {
-    let kernel_neighbours = netlink::neighbours(bridge).unwrap_or_else(|error| {
+    let own = host
+        .interface_with(&interfaces.addresses_off_bridge)
+        .unwrap_or(bridge);
+    let kernel_neighbours = netlink::neighbours(own).unwrap_or_else(|error| {
         tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
         BTreeMap::new()
     });
     let ports = interfaces.uplink.iter().chain(&interfaces.other_ports);
     NetlinkReading {
         kernel_neighbours,
-        host_addresses: host.addresses(bridge),
-        host_interfaces: host.other_interfaces(bridge, ports),
+        host_addresses: host.addresses(own),
+        host_interfaces: host.other_interfaces(own, ports),
         links: read_links(&interfaces.links).unwrap_or_default(),
     }
 }

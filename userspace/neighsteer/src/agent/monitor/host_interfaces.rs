@@ -59,6 +59,15 @@ impl Host {
         self.networks(name).map(|network| network.address).collect()
     }
 
+    /// The interface that has one of `addresses`.
+    pub(super) fn interface_with(&self, addresses: &[IpAddr]) -> Option<&str> {
+        let mut names = self.interfaces.keys().map(|name| &**name);
+        names.find(|name| {
+            self.networks(name)
+                .any(|network| addresses.contains(&network.address))
+        })
+    }
+
     fn networks(&self, name: &str) -> impl Iterator<Item = &Prefix> {
         self.interfaces
             .get(name)

@@ -8,6 +8,7 @@ use super::host_interfaces::Host;
 use crate::{
     datapath::netlink::neighbour_tables,
     diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
+    topology::BridgeGroup,
 };
 
 /// How the kernel identifies one IP family's neighbour table.
@@ -34,6 +35,13 @@ const FAMILIES: [Family; 2] = [
         sysctl_directory: "ipv6",
     },
 ];
+
+/// The interface by which the host uses the group's bridge.
+pub(crate) fn host_interface(group: &BridgeGroup) -> String {
+    let host = Host::read();
+    let name = host.interface_with(group.addresses_off_bridge());
+    name.unwrap_or(&group.bridge).to_owned()
+}
 
 /// Returns IPv4 and IPv6 neighbour table usage, including overflows since boot. The result is empty
 /// outside the host network namespace.

@@ -120,6 +120,9 @@ impl Poller {
                     interfaces.uplink = group.counted_interfaces().cloned().collect();
                     interfaces.other_ports.clone_from(&group.other_ports);
                 }
+                interfaces
+                    .addresses_off_bridge
+                    .extend(group.addresses_off_bridge());
                 interfaces.links.extend(group.uplink_interfaces().cloned());
                 (Arc::clone(&group.bridge), interfaces)
             })

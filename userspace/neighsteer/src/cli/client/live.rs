@@ -16,6 +16,7 @@ use crate::{
             request,
         },
         dpu::representors::{self, HostSide},
+        host_ports,
         model::Model,
     },
     gateway::Northbound,
@@ -98,6 +99,7 @@ async fn read_model(
     // On a DPU the host is behind a representor.
     representors::read_and_rebuild(&mut model, HostSide::from_config(&connection.host).as_mut())
         .await?;
+    host_ports::read_missing(&mut model, &connection.ovs_run_directory).await;
     Ok(model)
 }
 

@@ -251,13 +251,18 @@ impl Source {
         }
     }
 
-    /// The host's addresses on an interface.
-    pub(crate) fn host_addresses(&self, interface: &str) -> anyhow::Result<Vec<IpAddr>> {
+    /// The host's addresses on the group's network.
+    pub(crate) fn host_addresses(&self, group: &BridgeGroup) -> anyhow::Result<Vec<IpAddr>> {
         let mut addresses = match self {
             Self::Live { .. } => kernel::addresses(),
             Self::Recorded { bundle, .. } => bundle.host()?.addresses,
         };
-        Ok(addresses.remove(interface).unwrap_or_default())
+        let on_bridge = addresses.remove(&*group.bridge);
+        let wanted = group.addresses_off_bridge();
+        let off_bridge = addresses
+            .into_values()
+            .find(|own| own.iter().any(|ip| wanted.contains(ip)));
+        Ok(off_bridge.or(on_bridge).unwrap_or_default())
     }
 
     /// Lists the kernel interfaces that are down or have no carrier.

@@ -185,6 +185,17 @@ impl Representors {
         Ok(best.interface)
     }
 
+    /// Returns the PFs among which [`Self::choose_host_port`] would choose by name alone.
+    pub(crate) fn tied_pfs<'a>(&self, ports: &[&'a str]) -> Vec<&'a str> {
+        let candidates = self.ranked_candidates(ports);
+        let best_switch = candidates.first().map(|best| best.is_on_other_switch);
+        candidates
+            .iter()
+            .filter(|other| other.rank == Rank::Pf && Some(other.is_on_other_switch) == best_switch)
+            .map(|candidate| candidate.interface)
+            .collect()
+    }
+
     /// Returns the representors among `ports`, best candidate first.
     fn ranked_candidates<'a>(&self, ports: &[&'a str]) -> Vec<Candidate<'a>> {
         // An eswitch port that isn't a representor is an uplink.

@@ -23,7 +23,8 @@ pub struct BridgeGroup {
     /// different one.
     pub bridge_mac: Mac,
     /// The local port's MAC, if it differs from [`bridge_mac`](Self::bridge_mac). This happens when
-    /// the bridge's MAC changes and the routers keep the old one. Always `None` on a DPU.
+    /// the bridge's MAC changes and the routers keep the old one. Always `None` if the host is
+    /// behind another port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_mac: Option<Mac>,
     /// `Bridge.datapath_type`: empty or `system` for the kernel datapath, `netdev` for userspace.
@@ -100,6 +101,17 @@ impl BridgeGroup {
             .iter()
             .copied()
             .find(|own| own.is_ipv4() == other.is_ipv4())
+    }
+
+    /// Returns the addresses by which to find the host's interface, such as an accelerated VF. Empty
+    /// if the host uses the bridge's own interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn addresses_off_bridge(&self) -> &[IpAddr] {
+        match self.host {
+            HostEndpoint::Local => &[],
+            HostEndpoint::Representor { .. } => &self.node_addresses,
+        }
     }
 
     /// Iterates over all gateway routers, starting with the source.

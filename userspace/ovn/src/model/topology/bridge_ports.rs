@@ -7,7 +7,7 @@ use std::{
 
 use super::{IngressPort, SkipReason};
 use crate::{
-    ids::Mac,
+    ids::{Mac, OfPort},
     model::{
         constants::LOCALNET_PORT_KEY,
         rows::{Bridge, Interface, Port, Rows},
@@ -132,6 +132,24 @@ impl<'a> BridgeView<'a> {
             .map(|(name, _)| *name)
             .filter(|name| **name != *self.bridge.name)
             .collect()
+    }
+
+    /// Iterates over all ports except patch ports.
+    pub(super) fn non_patch_ports(&self) -> impl Iterator<Item = &'a str> {
+        self.interfaces_by_port
+            .iter()
+            .filter(|(_, members)| members.iter().any(|member| &*member.kind != "patch"))
+            .map(|(name, _)| *name)
+    }
+
+    /// Finds the port with this OpenFlow number, unless it is a patch port to OVN.
+    pub(super) fn non_ovn_port(&self, ofport: OfPort) -> Option<&'a str> {
+        let (name, _) = self
+            .interfaces_by_port
+            .iter()
+            .find(|(_, members)| members.iter().any(|member| member.ofport == Some(ofport)))?;
+        let ids = &self.port_rows.get(name)?.external_ids;
+        (!ids.contains_key(LOCALNET_PORT_KEY)).then_some(*name)
     }
 
     /// Returns non-uplink ports for hosts outside OVN, such as VMs and containers. Excludes bonds,

@@ -12,8 +12,8 @@ use std::{
 };
 
 use super::{
-    AgeThreshold, Dpu, GatewayRouter, Incumbents, SkipReason, Skipped, Topology,
-    bridge_ports::BridgeView,
+    AgeThreshold, Dpu, GatewayRouter, HostAnswers, HostQuery, Incumbents, SkipReason, Skipped,
+    Topology, bridge_ports::BridgeView,
 };
 use crate::{
     model::{
@@ -49,6 +49,25 @@ pub fn build(rows: &Rows, incumbents: &Incumbents) -> Topology {
 #[must_use]
 pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology {
     Builder::new(rows, Some(dpu)).build(incumbents)
+}
+
+/// Like [`build()`] and [`build_on_dpu`], but takes the host's ports from `answers`. Also returns
+/// the bridges that need an answer, whether or not they have one.
+///
+/// A caller that `only_observes` keeps a bridge whose FDB or settings contradict ovnkube-node's flows.
+#[doc(hidden)]
+#[must_use]
+pub fn build_with_answers(
+    rows: &Rows,
+    incumbents: &Incumbents,
+    dpu: Option<&Dpu>,
+    answers: &HostAnswers,
+    only_observes: bool,
+) -> (Topology, BTreeSet<HostQuery>) {
+    let mut builder = Builder::new(rows, dpu);
+    builder.only_observes = only_observes;
+    builder.host_answers = Some(answers);
+    (builder.build(incumbents), builder.host_queries)
 }
 
 /// Returns `true` if `bridge` appears in `ovn-bridge-mappings`, which is required for it to form a
@@ -112,6 +131,10 @@ pub(super) struct Builder<'a> {
     pub(super) rows: &'a Rows,
     /// Host information, when running on a DPU.
     pub(super) dpu: Option<&'a Dpu>,
+    /// `None` if the caller does not read bridges.
+    pub(super) host_answers: Option<&'a HostAnswers>,
+    pub(super) only_observes: bool,
+    pub(super) host_queries: BTreeSet<HostQuery>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// Bridges by physical network.
     pub(super) mappings: BTreeMap<&'a str, Arc<str>>,
@@ -159,6 +182,9 @@ impl<'a> Builder<'a> {
         Self {
             rows,
             dpu,
+            host_answers: None,
+            only_observes: false,
+            host_queries: BTreeSet::new(),
             skipped: BTreeSet::new(),
             mappings: BTreeMap::new(),
             bridges: BTreeMap::new(),
@@ -170,7 +196,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn build(mut self, incumbents: &Incumbents) -> Topology {
+    fn build(&mut self, incumbents: &Incumbents) -> Topology {
         for ((table, uuid), error) in &self.rows.unreadable {
             let reason = format!("its {} row cannot be read: {error}", table.name());
             self.skip(&uuid.to_string(), SkipReason::Other(reason));
@@ -191,7 +217,7 @@ impl<'a> Builder<'a> {
             chassis,
             hardware_offload: self.rows.open_vswitch.values().any(has_offload),
             groups,
-            skipped: self.skipped.into_iter().collect(),
+            skipped: std::mem::take(&mut self.skipped).into_iter().collect(),
         }
     }
 

@@ -10,8 +10,9 @@ use std::{
 };
 
 use super::{
-    BridgeGroup, GatewayRouter, HostEndpoint, Incumbents, OnLink, SkipReason, Skipped,
+    BridgeGroup, GatewayRouter, HostEndpoint, HostQuery, Incumbents, OnLink, SkipReason, Skipped,
     build::{Builder, Member},
+    choose_host::HostChoice,
     uplink,
 };
 use crate::{
@@ -113,26 +114,39 @@ impl Builder<'_> {
         let unknown_mac_error =
             || SkipReason::Other("its Ethernet address is not known yet".to_owned());
         let router_mac = source.router.external_mac.filter(is_valid_mac);
-        let (host, uplink, local_port_mac) = if let Some(dpu) = self.dpu {
-            let (host, uplink) = dpu.ports(view, is_default)?;
-            (host, uplink, None)
-        } else {
-            // Only a DPU has host-facing ports, which the search for the uplink must skip.
-            let no_port_faces_host = |_: &str| false;
-            let local_mac = view
-                .mac()
-                .filter(is_valid_mac)
-                .ok_or_else(unknown_mac_error)?;
-            (
-                HostEndpoint::Local,
-                view.uplink(no_port_faces_host)?,
-                Some(local_mac),
-            )
+        let local_port_mac = match self.dpu {
+            Some(_) => None,
+            None => Some(
+                view.mac()
+                    .filter(is_valid_mac)
+                    .ok_or_else(unknown_mac_error)?,
+            ),
         };
-        let (uplink, uplink_path) = uplink::resolve(self.rows, view, uplink)?;
         let bridge_mac = router_mac
             .or(local_port_mac)
             .ok_or_else(unknown_mac_error)?;
+
+        let choice = HostChoice {
+            view,
+            dpu: self.dpu,
+            is_default,
+            mac: bridge_mac,
+            only_observes: self.only_observes,
+        };
+        let mut evidence = None;
+        if let Some(answers) = self.host_answers
+            && choice.needs_evidence()
+        {
+            let query = HostQuery {
+                bridge: Arc::clone(bridge),
+                mac: bridge_mac,
+                vlan: source.vlan.unwrap_or(0),
+            };
+            evidence = Some(answers.get(&query).cloned().unwrap_or_default());
+            self.host_queries.insert(query);
+        }
+        let (host, uplink) = choice.ports(evidence.as_ref())?;
+        let (uplink, uplink_path) = uplink::resolve(self.rows, view, uplink)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
 
         // Secondary localnet ports only join the default network's group.
@@ -150,10 +164,11 @@ impl Builder<'_> {
             }
         }
         secondary.sort_by_key(|port| port.ofport);
-        let other_ports = match self.dpu {
+        let mut other_ports = match self.dpu {
             Some(_) => Vec::new(),
             None => view.other_ports(&uplink.name),
         };
+        other_ports.retain(|port| Some(port) != host.representor());
 
         let followers = self.select_followers(&source, others);
 
@@ -179,7 +194,8 @@ impl Builder<'_> {
             on_link: Arc::new(on_link),
             bridge: Arc::clone(bridge),
             bridge_mac,
-            other_mac: local_port_mac.filter(|mac| *mac != bridge_mac),
+            other_mac: local_port_mac
+                .filter(|mac| *mac != bridge_mac && host == HostEndpoint::Local),
             datapath_type,
             host,
             other_ports,

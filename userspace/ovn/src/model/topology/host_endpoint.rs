@@ -14,8 +14,8 @@ pub enum HostEndpoint {
     /// The bridge's local port.
     #[default]
     Local,
-    /// The host representor on a DPU. This isn't considered an ingress port, because its traffic
-    /// originates on this node.
+    /// Any other port: the representor of a DPU's host, or of an accelerated gateway interface. This
+    /// isn't considered an ingress port, because its traffic originates on this node.
     Representor {
         /// The interface name.
         name: Arc<str>,

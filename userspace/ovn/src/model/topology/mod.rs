@@ -1,5 +1,5 @@
 //! Groups this node's gateway routers by the bridge they share (OKEP-6691). The topology is
-//! computed purely from database rows.
+//! computed from database rows, and from what the bridges say about the host's port.
 //!
 //! Relationships are never inferred by splitting names. Local gateway routers are identified by
 //! `options:chassis`, and their network and role are read from `external_ids`. To find a router's
@@ -13,10 +13,12 @@ mod age_threshold;
 mod bridge_group;
 mod bridge_ports;
 mod build;
+mod choose_host;
 mod choose_source;
 mod dpu;
 mod external_ports;
 pub(crate) mod host_endpoint;
+mod host_evidence;
 mod ingress_port;
 mod local_routers;
 mod mac_mismatch;
@@ -35,11 +37,15 @@ pub use crate::model::prefix::{ParsePrefixError, Prefix};
 pub use crate::released::topology::*;
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
+#[doc(hidden)]
+pub use build::build_with_answers;
 pub use build::{build, build_on_dpu, is_mapped};
 pub use dpu::Dpu;
 #[doc(hidden)]
 pub use external_ports::{ExternalPort, external_ports};
 pub use host_endpoint::HostEndpoint;
+#[doc(hidden)]
+pub use host_evidence::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows};
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};
 pub use on_link::OnLink;

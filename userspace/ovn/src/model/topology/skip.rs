@@ -40,7 +40,7 @@ pub enum SkipReason {
     /// The bridge has gateway routers, but its uplink is missing or ambiguous.
     #[error("{0}")]
     NoUplink(String),
-    /// The host representor on a DPU bridge is missing or ambiguous.
+    /// The host's port is missing or ambiguous, or contradicts the settings.
     #[error("{0}")]
     NoRepresentor(String),
     /// Any other reason.

@@ -1,6 +1,6 @@
 //! OpenFlow cookies that identify which flows belong to neighsteer and which to ovnkube-node.
 
-use crate::openflow::Cookie;
+use crate::{model::constants::OVNKUBE_COOKIE, openflow::Cookie};
 
 /// The cookie for planned flows (`neighstr` in ASCII). It is distinct from the cookies that
 /// OVN-Kubernetes uses (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and per-service hashes).
@@ -16,7 +16,7 @@ pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
 pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 
 /// The default cookie for ovnkube-node's flows.
-pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);
+pub const MANAGER_COOKIE: Cookie = OVNKUBE_COOKIE;
 
 /// The cookie for flows that ovnkube-node installs during startup to drop gratuitous ARP from the
 /// routers. On OpenShift, they drop all ARP requests from the routers.

@@ -1,15 +1,18 @@
 //! Reconciles a bridge's static FDB entry. When ours is removed, any entry it replaced is restored.
 //!
 //! The entry pins the node's MAC to the host's port in the bridge's forwarding database (FDB).
+//! The plan can lag behind ovnkube-node, so each write is also checked against the bridge itself.
 
 use super::{Bridge, Difference, FdbWrite};
 use crate::{
     agent::state::FdbEntry,
+    ids::Mac,
     openflow::{
-        Port,
+        InstalledFlow, Port,
         unixctl::{self, UnixCtl, UnixCtlError, UnixCtlSession},
     },
     plan::{BridgePlan, MANAGER_COOKIE},
+    topology::host_ports_in_flows,
 };
 
 impl Bridge<'_> {
@@ -23,6 +26,7 @@ impl Bridge<'_> {
     pub(super) async fn compare_fdb(
         &self,
         plan: &BridgePlan,
+        flows: &[InstalledFlow],
         difference: &mut Difference,
     ) -> anyhow::Result<()> {
         let record = &mut difference.record;
@@ -52,11 +56,16 @@ impl Bridge<'_> {
             if has_wanted_key(entry) || !present.contains(entry) {
                 continue;
             }
-            // Restore the entry that ours replaced, if its port still exists.
-            let has_port = |port: &str| port == self.name || self.desired.ports.contains_key(port);
+            // Restore the entry that ours replaced, if its port still exists. An entry on `LOCAL`
+            // would cut off a host that is behind another port.
+            let host_port = self.host_port_in(flows, entry.mac);
+            let may_restore = |port: &str| {
+                self.desired.ports.contains_key(port)
+                    || (port == self.name && host_port.is_none_or(|host| host == port))
+            };
             let original = replaced
                 .iter()
-                .find(|candidate| candidate.has_same_key(entry) && has_port(&candidate.port));
+                .find(|candidate| candidate.has_same_key(entry) && may_restore(&candidate.port));
             if let Some(original) = original {
                 difference.fdb_reverts.push(FdbWrite::Add(original.clone()));
                 continue;
@@ -75,11 +84,17 @@ impl Bridge<'_> {
             let must_stay = may_be_shared && self.manager_relies_on_entry().await?;
             if !must_stay {
                 difference.fdb_reverts.push(FdbWrite::Delete(entry.clone()));
+            } else if let Some(port) = host_port.filter(|port| *port != entry.port) {
+                // The host has moved, or 0.6.0 guessed its port wrongly.
+                difference.fdb_reverts.push(FdbWrite::Add(FdbEntry {
+                    port: port.to_owned(),
+                    ..entry.clone()
+                }));
             }
         }
 
         // Install the planned entry, and remember any entry that it replaces.
-        let Some(entry) = wanted else {
+        let Some(entry) = wanted.clone() else {
             return Ok(());
         };
         let is_installed = present.contains(&entry);
@@ -90,6 +105,16 @@ impl Bridge<'_> {
         let foreign_entry = present
             .iter()
             .find(|candidate| candidate.has_same_key(&entry) && !own_entries.contains(candidate));
+        let is_host_elsewhere = self
+            .host_port_in(flows, entry.mac)
+            .is_some_and(|port| port != entry.port && port != self.name)
+            || foreign_entry.is_some_and(|foreign| self.may_lead_to_host(plan, &foreign.port));
+        if is_host_elsewhere {
+            // The next plan follows that port, or leaves the bridge out.
+            record.static_fdb = own_entries.into_iter().filter(has_wanted_key).collect();
+            record.static_fdb_replaced = replaced;
+            return Ok(());
+        }
         let replaced_earlier = replaced
             .into_iter()
             .filter(|candidate| candidate.has_same_key(&entry));
@@ -104,6 +129,35 @@ impl Bridge<'_> {
             Some(FdbWrite::Add(entry))
         };
         Ok(())
+    }
+
+    /// The name of the one port to which ovnkube-node's flows send the host's packets.
+    fn host_port_in(&self, flows: &[InstalledFlow], mac: Mac) -> Option<&str> {
+        let ports = host_ports_in_flows(flows, mac);
+        self.port_name(*ports.first().filter(|_| ports.len() == 1)?)
+    }
+
+    /// Whether `port` is neither `LOCAL`, nor a router's port, nor an ingress port of the plan.
+    fn may_lead_to_host(&self, plan: &BridgePlan, port: &str) -> bool {
+        self.desired.ports.get(port).is_some_and(|ofport| {
+            let in_port = Some(Port::Number(*ofport));
+            !plan.no_flood.contains(ofport)
+                && plan
+                    .flows
+                    .iter()
+                    .all(|flow| flow.matches.in_port != in_port)
+        })
+    }
+
+    /// The port's name for `fdb/add`.
+    fn port_name(&self, port: Port) -> Option<&str> {
+        let Port::Number(ofport) = port else {
+            return Some(self.name);
+        };
+        let mut ports = self.desired.ports.iter();
+        ports
+            .find(|(_, number)| **number == ofport)
+            .map(|(name, _)| &**name)
     }
 
     /// Returns `true` if ovnkube-node also relies on our static FDB entry. That applies to any
@@ -146,18 +200,7 @@ impl Bridge<'_> {
         if !installed.is_static {
             return None;
         }
-        let port = match installed.port {
-            Some(Port::Local) => self.name,
-            Some(Port::Number(ofport)) => {
-                let (name, _) = self
-                    .desired
-                    .ports
-                    .iter()
-                    .find(|(_, number)| **number == ofport)?;
-                name
-            }
-            None => return None,
-        };
+        let port = self.port_name(installed.port?)?;
         Some(FdbEntry {
             mac: installed.mac,
             vlan: installed.vlan,

@@ -210,7 +210,7 @@ impl Bridge<'_> {
             let adopt_unrecorded_flags = has_plan || was_steered || purpose == Purpose::Cleanup;
             self.compare_flags(&plan, adopt_unrecorded_flags, &mut difference)
                 .await?;
-            self.compare_fdb(&plan, &mut difference).await?;
+            self.compare_fdb(&plan, &installed, &mut difference).await?;
         }
         Ok(difference)
     }

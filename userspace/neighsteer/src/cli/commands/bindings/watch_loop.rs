@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -20,6 +21,7 @@ use crate::{
             connect::{Databases, MAC_BINDING},
         },
         dpu::representors::{self, HostSide},
+        host_ports,
         model::Model,
     },
     cli::{
@@ -55,6 +57,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         args,
         databases,
         model: Model::default(),
+        run_directory: &connection.ovs_run_directory,
         dpu_host: HostSide::from_config(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
@@ -71,7 +74,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }
-    representors::read_and_rebuild(&mut watcher.model, watcher.dpu_host.as_mut()).await?;
+    watcher.rebuild_topology().await?;
     watcher.rebuild_groups()?;
     if watcher.groups.is_empty() {
         let name = args.bridge.as_deref().unwrap_or("a bridge");
@@ -86,6 +89,7 @@ struct Watcher<'a> {
     args: &'a BindingsArgs,
     databases: Databases,
     model: Model,
+    run_directory: &'a Path,
     /// The host's representors, if this machine is a DPU.
     dpu_host: Option<HostSide>,
     watch: Watch,
@@ -146,12 +150,17 @@ impl Watcher<'_> {
         }
         // Rebuild the topology if its input rows changed, and the groups if the topology did.
         let rows_changed = self.model.apply(&batch.changes);
-        if rows_changed
-            && representors::read_and_rebuild(&mut self.model, self.dpu_host.as_mut()).await?
-        {
+        if rows_changed && self.rebuild_topology().await? {
             self.rebuild_groups()?;
         }
         Ok(())
+    }
+
+    /// Returns whether the topology has changed.
+    async fn rebuild_topology(&mut self) -> anyhow::Result<bool> {
+        let changed =
+            representors::read_and_rebuild(&mut self.model, self.dpu_host.as_mut()).await?;
+        Ok(host_ports::read_missing(&mut self.model, self.run_directory).await || changed)
     }
 
     fn apply_binding_changes(&mut self, batch: &Batch, is_incremental_update: bool) {

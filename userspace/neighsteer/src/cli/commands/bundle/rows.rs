@@ -13,6 +13,7 @@ use crate::{
             MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
         },
         dpu::representors::{HostSide, read_and_rebuild},
+        host_ports,
         model::Model,
     },
     cli::{
@@ -78,6 +79,7 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     if let Err(error) = read_and_rebuild(&mut model, dpu_host.as_mut()).await {
         tracing::warn!(%error, "cannot read the representors");
     }
+    host_ports::read_missing(&mut model, &connection.ovs_run_directory).await;
 
     let northbound_result = ensure_recorded(bundle, Database::Northbound);
     let read_northbound = async |request| {

@@ -134,7 +134,8 @@ fn check_skipped_bridges(report: &mut Report, model: &Model) {
                      external_ids:bridge-uplink"
                 }
                 Some(SkipReason::NoRepresentor(_)) => {
-                    "add the host's representor to the bridge, or name it with --host-representor"
+                    "the host's port must be on the bridge, and ovnkube-node's flows, the static \
+                     FDB entry and any --host-representor must agree on it"
                 }
                 _ => {
                     "compare the bridge in `ovs-vsctl show` with the same bridge on a working \

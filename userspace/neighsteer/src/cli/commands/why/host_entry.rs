@@ -1,16 +1,18 @@
 //! Saves and restores the host's neighbour table entry around a probe. Like the routers, the host
 //! learns from probe replies.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
 use crate::{
+    agent::monitor::kernel::host_interface,
     datapath::netlink,
     diagnosis::why::{Check, changes_note},
     ids::Mac,
+    topology::BridgeGroup,
 };
 
 pub(super) struct HostEntry {
-    bridge: Arc<str>,
+    interface: String,
     neighbour: IpAddr,
     /// The MAC before the probe, or `None` if there was no entry or the bridge has no local
     /// interface.
@@ -18,11 +20,12 @@ pub(super) struct HostEntry {
 }
 
 impl HostEntry {
-    pub(super) fn read(bridge: &Arc<str>, neighbour: IpAddr) -> Self {
+    pub(super) fn read(group: &BridgeGroup, neighbour: IpAddr) -> Self {
+        let interface = host_interface(group);
         Self {
-            bridge: Arc::clone(bridge),
+            original: lookup_mac(&interface, neighbour),
+            interface,
             neighbour,
-            original: lookup_mac(bridge, neighbour),
         }
     }
 
@@ -32,7 +35,8 @@ impl HostEntry {
     pub(super) fn restore(&self, repliers: &[Mac]) {
         if let Some(original) = self.original.filter(|original| repliers.contains(original))
             && self.changed_to(repliers).is_some()
-            && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbour, original)
+            && let Err(error) =
+                netlink::replace_neighbour(&self.interface, self.neighbour, original)
         {
             tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability \
                  NET_ADMIN");
@@ -48,7 +52,7 @@ impl HostEntry {
     }
 
     fn changed_to(&self, repliers: &[Mac]) -> Option<Mac> {
-        let mac = lookup_mac(&self.bridge, self.neighbour)?;
+        let mac = lookup_mac(&self.interface, self.neighbour)?;
         if Some(mac) != self.original && repliers.contains(&mac) {
             Some(mac)
         } else {
@@ -57,6 +61,6 @@ impl HostEntry {
     }
 }
 
-fn lookup_mac(bridge: &str, neighbour: IpAddr) -> Option<Mac> {
-    netlink::all_neighbours(bridge).ok()?.remove(&neighbour)
+fn lookup_mac(interface: &str, neighbour: IpAddr) -> Option<Mac> {
+    netlink::all_neighbours(interface).ok()?.remove(&neighbour)
 }

@@ -187,7 +187,7 @@ async fn examine(
     let router = sender.router;
     let gateway = &Gateway::for_group(group)
         .with_nat_addresses(model.rows())
-        .with_host_addresses(source.host_addresses(&group.bridge)?);
+        .with_host_addresses(source.host_addresses(group)?);
     let examiner = Examiner {
         query,
         data_source: source,

@@ -134,7 +134,7 @@ impl<'a> Prober<'a> {
             gateway,
             message: request_message(group, neighbour, tag)?,
             access_vlan,
-            host_entry: HostEntry::read(&group.bridge, neighbour),
+            host_entry: HostEntry::read(group, neighbour),
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod egress_gateway;
 mod groups;
+mod host_ports;
 mod recorded;
 mod skipped;
 mod thresholds;

@@ -1,0 +1,73 @@
+//! What a bridge's flows and static FDB entries say about the host's port. No database names it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    ids::Mac,
+    model::constants::OVNKUBE_COOKIE,
+    openflow::{Action, InstalledFlow, Port, unixctl::FdbEntry},
+};
+
+/// The table and priority of ovnkube-node's flow that sends the node's MAC to the host after
+/// conntrack. Every release since v1.0 has it on each bridge with an uplink.
+const TO_HOST_FLOW: (u8, u16) = (1, 10);
+
+/// A bridge whose host may be behind another port than `LOCAL`.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostQuery {
+    /// The bridge's name.
+    pub bridge: Arc<str>,
+    /// The MAC that the host shares with the gateway routers.
+    pub mac: Mac,
+    /// The gateway VLAN, or 0.
+    pub vlan: u16,
+}
+
+/// The ports to which a bridge delivers the node's MAC.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostEvidence {
+    /// The result of [`host_ports_in_flows`].
+    pub flows: BTreeSet<Port>,
+    /// The result of [`HostQuery::ports_in_fdb`].
+    pub fdb: BTreeSet<Port>,
+}
+
+/// The evidence of each bridge that has been read.
+#[doc(hidden)]
+pub type HostAnswers = BTreeMap<HostQuery, HostEvidence>;
+
+/// Returns the ports to which ovnkube-node's flows send the host's packets for `mac`.
+#[doc(hidden)]
+#[must_use]
+pub fn host_ports_in_flows(installed: &[InstalledFlow], mac: Mac) -> BTreeSet<Port> {
+    installed
+        .iter()
+        .map(|entry| &entry.flow)
+        .filter(|flow| flow.cookie == OVNKUBE_COOKIE && flow.matches.dl_dst == Some(mac))
+        .filter(|flow| (flow.table, flow.priority) == TO_HOST_FLOW)
+        .flat_map(|flow| &flow.actions)
+        .filter_map(|action| match action {
+            Action::Output(port) => Some(*port),
+            _ => None,
+        })
+        .collect()
+}
+
+impl HostQuery {
+    /// Returns the ports of the static entries for the node's MAC. Up to v1.3, ovnkube-node's entry
+    /// is in VLAN 0 even with a gateway VLAN.
+    #[must_use]
+    pub fn ports_in_fdb(&self, entries: &[FdbEntry]) -> BTreeSet<Port> {
+        entries
+            .iter()
+            .filter(|entry| entry.is_static && entry.mac == self.mac)
+            .filter(|entry| [0, self.vlan].contains(&entry.vlan))
+            .filter_map(|entry| entry.port)
+            .collect()
+    }
+}
