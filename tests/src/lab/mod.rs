@@ -29,6 +29,7 @@ mod layouts;
 mod manager;
 mod masquerade;
 mod members;
+mod missed_frames;
 mod multi_node;
 mod namespace;
 mod network;

@@ -43,7 +43,7 @@ impl Node {
         self.check_agent()?;
         let previous_state = self.agent_state;
         self.agent_state = previous_state.after(step);
-        let steers = self.mode != Mode::Observe;
+        let steers = self.mode.steers();
         match (previous_state, step) {
             (Agent::Dead, AgentStep::Expire) => self.wait_for_expiry()?,
             // The baseline lab waits for the expiry too, but skips every other step.
@@ -80,8 +80,8 @@ impl Node {
                 | AgentStep::LoseLock
                 | AgentStep::Expire,
             ) => {}
-            (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
-            (_, AgentStep::SteerOff) => self.start_agent(/* steers */ false, has_peer)?,
+            (_, AgentStep::Start) => self.start_agent(self.mode, has_peer)?,
+            (_, AgentStep::SteerOff) => self.start_agent(Mode::Observe, has_peer)?,
             (_, AgentStep::Stop) => self.stop_agent()?,
             (_, AgentStep::Cleanup) => {
                 self.stop_agent()?;
@@ -140,7 +140,8 @@ impl Node {
     }
 
     /// Starts or restarts the agent and waits until it is ready.
-    fn start_agent(&mut self, steers: bool, has_peer: bool) -> Result<()> {
+    fn start_agent(&mut self, mode: Mode, has_peer: bool) -> Result<()> {
+        let steers = mode.steers();
         self.stop_agent()?;
         let mut command = self.lab.neighsteer(&["agent"])?;
         command.envs(self.lab.shell_environment());
@@ -149,7 +150,10 @@ impl Node {
         if !steers {
             self.has_run_without_steering = true;
         }
-        if self.mode != Mode::Observe {
+        if mode == Mode::Heal {
+            command.arg("--heal");
+        }
+        if self.mode.steers() {
             command.arg(format!("--mirror={}", self.mode));
         }
 
@@ -230,7 +234,9 @@ impl Node {
             let is_ready = if steers {
                 is_fully_steering(&status, self.udns())
             } else {
+                let should_heal = self.mode == Mode::Heal && self.agent_state == Agent::Running;
                 status["settled"] == true
+                    && (!should_heal || status["healing"][BRIDGE]["state"] == "active")
             };
             ensure!(is_ready, "{status}");
             check(&self.lab, &status)?;

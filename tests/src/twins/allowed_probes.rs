@@ -1,7 +1,7 @@
 //! Computes how many probes for stray frames and static bindings the agent may send during a step.
 //! `probe_rules` has healing's probes.
 
-use super::history::{Address, Agent, FrameKind, Owner, SOURCE, Step};
+use super::history::{Address, Agent, FrameKind, Owner, Step, is_follower};
 use super::limits::LimitTracker;
 use super::record::Observation;
 
@@ -48,7 +48,7 @@ impl LimitTracker {
         let has_resolving_follower = observation
             .echoes
             .keys()
-            .any(|network| *network != SOURCE && !observation.rows.contains_key(network));
+            .any(|network| is_follower(*network) && !observation.rows.contains_key(network));
         let senders = match *step {
             Step::Send(_, host, frame_kind) if can_trigger_probe(frame_kind) => self
                 .hosts

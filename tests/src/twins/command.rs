@@ -39,7 +39,7 @@ pub struct Options {
     /// OVN-Kubernetes release whose external bridge setup the labs use
     #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
     ovnkube: Release,
-    /// Modes to test: a value for the agent's --mirror, an observing agent, or no agent
+    /// Modes to test: a value for the agent's --mirror, an agent that only heals or observes, or no agent
     #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]
     mirror: Vec<Mode>,
     /// Number of concurrent histories; each needs a baseline lab plus one lab per --mirror value

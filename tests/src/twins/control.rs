@@ -1,4 +1,5 @@
-//! Control runs, which check whether the agent is to blame for packet loss on the default network.
+//! Control runs, which check whether the agent is to blame for packet loss on the default network
+//! or the host. What is said here of the source also holds for the host.
 //!
 //! A *history* is a scripted sequence of network events, and the *baseline* lab plays it without
 //! the agent. The *source* is the default network's gateway router, the *followers* are the UDNs'
@@ -12,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{History, Networks, SOURCE, Step};
+use super::history::{History, Networks, Step, is_follower};
 use super::record::Record;
 
 /// The followers that behave differently in the control run, keyed by step index.
@@ -58,7 +59,7 @@ impl Control {
     }
 
     /// Attaches the control run's results to each affected step of `baseline` in which the source
-    /// pinged.
+    /// or the host pinged.
     pub(super) fn attach_results(
         &self,
         baseline: &mut Record,
@@ -66,7 +67,8 @@ impl Control {
         control_record: &Record,
     ) {
         for (index, observation) in baseline.steps.iter_mut().enumerate() {
-            if self.affects(history, index) && observation.echoes.contains_key(&SOURCE) {
+            let only_followers_pinged = observation.echoes.keys().copied().all(is_follower);
+            if self.affects(history, index) && !only_followers_pinged {
                 // Each entry in `extra_requests` added a `Step::ExpireRows`, which shifts the later steps.
                 let inserted_steps = self.extra_requests.range(..=index).count();
                 observation.control = control_record

@@ -28,7 +28,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::faults::{Fault, Faults};
-use super::history::{Address, AgentStep, DEFAULT_UDNS, History, Networks, Step};
+use super::history::{Address, AgentStep, DEFAULT_UDNS, HOST_NETWORK, History, Networks, Step};
 use super::node::Node;
 use crate::lab::Network;
 
@@ -172,7 +172,11 @@ fn play(
         run.step_index = index;
         run.faults.record(step);
         match step {
-            Step::Ping(address, networks, _) => run.check_why_against_ping(*address, networks)?,
+            // `why` follows only the path of a pod.
+            Step::Ping(address, networks, _) if networks.first() != Some(&HOST_NETWORK) => {
+                let pods = networks.range(..HOST_NETWORK).copied().collect();
+                run.check_why_against_ping(*address, &pods)?;
+            }
             // Keep the flow replacements at `CHURN_RATE` throughout.
             Step::Churn(_) => {}
             // Kill the agent instead. A frozen agent cannot be queried, and being unable to mirror

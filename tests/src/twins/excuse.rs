@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::Address;
+use super::history::{Address, is_follower};
 use super::record::Observation;
 use crate::frames::Mac;
 
@@ -49,14 +49,14 @@ pub enum Limit {
     /// The agent probes the old MAC because a request, or a reply to an on-demand lookup, carried a
     /// MAC that differs from the rows. This never excuses loss or delay.
     OldMacProbes,
-    /// The agent probes the current MAC because no traffic has come back from it. This never
-    /// excuses loss or delay.
+    /// The agent probes the current MAC, or a better one, because no traffic has come back. This
+    /// never excuses loss or delay.
     HealingProbes,
     /// The agent probes a next hop that has not replied for a while. This never excuses loss or
     /// delay.
     NextHopProbes,
-    /// The agent probes a MAC that it has replaced, in case its host returns. This never excuses
-    /// loss or delay.
+    /// The agent probes a MAC that it has replaced, while the successor may not serve. This never
+    /// excuses loss or delay.
     ReplacedMacProbes,
     /// Replies from a virtual MAC do not refresh rows, so the rows that the agent left behind for it
     /// expire at different times. When one router probes the neighbour, the fan-out gives the reply
@@ -93,6 +93,11 @@ pub(super) struct PingComparison<'a> {
 }
 
 impl PingComparison<'_> {
+    /// Whether steering can keep ARP and NDP from the sender of these pings.
+    pub(super) fn is_steered(&self) -> bool {
+        is_follower(self.network) && !self.with.only_heals
+    }
+
     /// Converts `end` from a time since the agent's lab started to a time since this step started.
     pub(super) fn time_until(&self, end: Duration) -> Duration {
         let step_start = self.with.at;

@@ -81,6 +81,7 @@ impl Faults {
                 self.inject(address, Fault::TwoOwners);
                 self.inject(address, Fault::OldMac);
             }
+            Step::MissAnnouncement(address, ..) => self.inject(address, Fault::OldMac),
             Step::Leave(address, _) | Step::Hang(address, _) => {
                 self.inject(address, Fault::NoOwner);
             }

@@ -33,8 +33,17 @@ pub(super) const DEFAULT_THRESHOLD: u32 = 300;
 /// The default network, whose router is the source of the rows that the agent mirrors.
 pub(super) const SOURCE: u8 = 0;
 
-/// A set of network numbers.
+/// The node's own network namespace, written `host`. It pings like a pod, and its neighbour entry
+/// counts as its row.
+pub(super) const HOST_NETWORK: u8 = u8::MAX;
+
+/// A set of network numbers. In a ping, it may include [`HOST_NETWORK`].
 pub(super) type Networks = BTreeSet<u8>;
+
+/// Whether `network` is a UDN, whose router gets no ARP or NDP while the agent steers.
+pub(super) fn is_follower(network: u8) -> bool {
+    !matches!(network, SOURCE | HOST_NETWORK)
+}
 
 /// A sequence of steps. It begins with no rows and no agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +83,11 @@ impl History {
     /// Whether the threshold is short enough for OVN to expire and probe rows during the run.
     pub(super) fn has_short_threshold(&self) -> bool {
         self.threshold < DEFAULT_THRESHOLD
+    }
+
+    /// Whether the node's own host pings in any step.
+    pub(super) fn has_host_traffic(&self) -> bool {
+        self.steps.iter().any(Step::has_host_traffic)
     }
 
     /// Returns the UDN count and `has_large_localnet`. Histories of equal size can share a lab.
@@ -133,6 +147,9 @@ pub(super) enum Step {
     Leave(Address, Host),
     /// A host sends one frame. Unless it owns the address, it can only send probes.
     Send(Address, Host, FrameKind),
+    /// An owner announces the address, and these networks' routers miss the frame, as they do when
+    /// OVN's meter is empty.
+    MissAnnouncement(Address, Host, Networks),
     /// A host sends one frame with a sender address that it does not own.
     SendAsNonOwner(Address, Host, FrameKind),
     /// Another host and the owner take turns announcing the address for the given number of
@@ -161,6 +178,11 @@ pub(super) enum Step {
 }
 
 impl Step {
+    pub(super) fn has_host_traffic(&self) -> bool {
+        matches!(self, Self::Ping(_, networks, _) | Self::PingFor(_, networks, _)
+            if networks.contains(&HOST_NETWORK))
+    }
+
     pub(super) fn address(&self) -> Option<Address> {
         match self {
             Self::Agent(_)
@@ -175,6 +197,7 @@ impl Step {
             | Self::Connect(address, ..)
             | Self::DrainNode(address)
             | Self::Send(address, ..)
+            | Self::MissAnnouncement(address, ..)
             | Self::SendAsNonOwner(address, ..)
             | Self::Proxy(address, _)
             | Self::Hang(address, _)

@@ -2,8 +2,8 @@
 //! is as narrow as the recorded data allows.
 //!
 //! Each `Limit` is one known limitation. It only excuses loss for as long as its cause persists,
-//! and only [`Limit::MovedBack`] and [`Limit::ProxyStandIn`] apply to the source.
-//! docs/contributing/twins.md lists them all.
+//! and only [`Limit::MovedBack`] and [`Limit::ProxyStandIn`] apply to the source, to the
+//! host, and to an agent that only heals. docs/contributing/twins.md lists them all.
 //!
 //! `with` is the lab with the agent, and `without` is the baseline lab. A stray frame claims an
 //! address that its sender does not own. docs/contributing/architecture.md defines the other terms.
@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{
     Address, Agent, AgentStep, FrameKind, History, Host, MAX_BUFFERED, MAX_UDNS, SOURCE, Step,
+    is_follower,
 };
 use super::hosts::Hosts;
 use super::pods::RETRY;
@@ -140,6 +141,7 @@ impl LimitTracker {
             self.contested_addresses.insert(address);
         }
         if let Step::Send(address, ..)
+        | Step::MissAnnouncement(address, ..)
         | Step::SendAsNonOwner(address, ..)
         | Step::Dispute(address, ..) = *step
         {
@@ -164,6 +166,11 @@ impl LimitTracker {
                 if kind != FrameKind::Probe && self.hosts.owner(address, host).is_some() =>
             {
                 self.record_claim(address, kind, with.at);
+            }
+            Step::MissAnnouncement(address, host, _)
+                if self.hosts.owner(address, host).is_some() =>
+            {
+                self.record_claim(address, FrameKind::Announcement, with.at);
             }
             Step::Dispute(address, ..) => {
                 self.record_claim(address, FrameKind::Announcement, with.at)
@@ -220,7 +227,7 @@ impl LimitTracker {
     ) {
         let source_mac = without.rows.get(&SOURCE);
         let followers_without_row =
-            networks.filter(|network| *network != SOURCE && !without.rows.contains_key(network));
+            networks.filter(|network| is_follower(*network) && !without.rows.contains_key(network));
         // A copy has the source's MAC, unless the source's row has already expired.
         let mut copies = followers_without_row
             .filter_map(|network| self.mac_in_use(with, network))
@@ -320,7 +327,10 @@ impl LimitTracker {
         if let Some(mac) = with.rows.get(&network) {
             return Some(*mac);
         }
-        if !with.shared_lookup || matches!(self.agent, Agent::Absent | Agent::Paused) {
+        if !with.shared_lookup
+            || !is_follower(network)
+            || matches!(self.agent, Agent::Absent | Agent::Paused)
+        {
             return None;
         }
         with.rows.get(&SOURCE).copied()
@@ -328,7 +338,7 @@ impl LimitTracker {
 
     /// Returns the applicable limit that excuses the longest outage.
     pub(super) fn excuse(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        if pings.network == SOURCE {
+        if !pings.is_steered() {
             let moved_back = self.excuse_moved_back(pings);
             return moved_back.or_else(|| self.excuse_stand_in(pings));
         }
@@ -516,7 +526,7 @@ impl LimitTracker {
     pub(super) fn leaves_source_stale(&self, pings: &PingComparison<'_>) -> bool {
         let with = pings.with;
         let source = with.rows.get(&SOURCE);
-        pings.network != SOURCE
+        pings.is_steered()
             && source.is_some_and(|mac| !self.hosts.accepts(pings.address, *mac))
             && (with.static_mac.is_some() || self.mac_in_use(with, pings.network).is_some())
     }
@@ -540,8 +550,7 @@ impl LimitTracker {
     pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         let lacks_row =
             pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();
-        if !lacks_row || !self.steered_addresses.contains(&pings.address) || pings.network == SOURCE
-        {
+        if !lacks_row || !self.steered_addresses.contains(&pings.address) || !pings.is_steered() {
             None
         } else if self.missed_updates.contains(&pings.address) {
             Some(Limit::AgentDead)

@@ -1,9 +1,9 @@
 //! Differential testing with twin labs. The same sequence of network events (a [`History`]) is
 //! played on one lab without the agent and one with it.
 //!
-//! The agent must not cost pods any connectivity, add noticeable delay, or make the node send more
-//! ARP requests or NS. [`generate()`], [`judge()`] and [`shrink()`] are pure, while [`Node`] plays
-//! a history on real OVN.
+//! The agent must not cost pods or the node's own host any connectivity, add noticeable delay, or
+//! make the node send more ARP requests or NS. [`generate()`], [`judge()`] and [`shrink()`] are
+//! pure, while [`Node`] plays a history on real OVN.
 
 mod agent;
 mod allowed_probes;
@@ -15,6 +15,7 @@ mod excuse;
 mod faults;
 mod generate;
 mod history;
+mod host_probes;
 mod hosts;
 mod judge;
 mod limits;

@@ -288,7 +288,7 @@ fn ndp_frame(message: &Ndp, mac: Mac, from: Ipv6Addr, to: Ipv6Addr) -> EthernetF
 }
 
 /// Parses an ARP request or NS into (sender, target).
-fn parse_request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
+pub(super) fn parse_request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
     match (packet.net.as_ref()?, &packet.transport) {
         (NetSlice::Arp(body), _) if body.operation().0 == arp::REQUEST => {
             let ip = |bytes| <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from);

@@ -1,5 +1,5 @@
-//! Sends pings from the lab's pods and records the reply times. Uses ping sockets (see icmp(7))
-//! opened in each pod's network namespace.
+//! Sends pings from the lab's pods and its host, and records the reply times. Uses ping sockets
+//! (see icmp(7)) opened in each network namespace.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -12,7 +12,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, socket,
 };
 
-use super::history::{MAX_CONNECTIONS, Networks};
+use super::history::{HOST_NETWORK, MAX_CONNECTIONS, Networks};
 use super::record::Echo;
 use super::wire::wait_for_input;
 use crate::lab::{Lab, Network};
@@ -73,7 +73,7 @@ impl Connection<'_> {
     }
 }
 
-/// Ping sockets for all pods in a lab.
+/// Ping sockets for all pods in a lab. The host counts as a pod on [`HOST_NETWORK`].
 #[derive(Debug)]
 pub(super) struct Pods {
     /// One socket per connection, keyed by `(network, is_ipv6)`.
@@ -86,8 +86,9 @@ pub(super) struct Pods {
 impl Pods {
     pub(super) fn open(lab: &Lab) -> Result<Self> {
         let mut sockets = BTreeMap::new();
-        for network in 0..=u8::try_from(lab.state().udns)? {
-            let pod = lab.pod_netns(Network(network.into()));
+        let pods = (0..=u8::try_from(lab.state().udns)?)
+            .map(|network| (network, lab.pod_netns(Network(network.into()))));
+        for (network, pod) in pods.chain([(HOST_NETWORK, lab.node_netns().clone())]) {
             let group = nix::unistd::getegid();
             pod.sysctl("net/ipv4/ping_group_range", &format!("{group} {group}"))?;
             for ipv6 in [false, true] {

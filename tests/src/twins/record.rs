@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{Address, DEFAULT_UDNS, History, Step};
+use super::history::{Address, DEFAULT_UDNS, HOST_NETWORK, History, Step};
 use super::sent::Sent;
+use super::text::network_name;
 use crate::frames::Mac;
 
 /// The observations for every step in a history.
@@ -49,12 +50,12 @@ pub(super) struct Observation {
     /// whether a loss also occurs without the agent.
     pub(super) control: Option<Box<Observation>>,
     /// Each network's `MAC_Binding` for the address before the step ran. For a block of
-    /// addresses, this is the binding of the last one.
+    /// addresses, this is the binding of the last one. The host's entry is there if the host pings.
     pub(super) rows: BTreeMap<u8, Mac>,
     /// Each network's echo requests, by connection.
     pub(super) echoes: BTreeMap<u8, Vec<Vec<Echo>>>,
     /// Number of ARP requests and NS sent by the node before the next step, per target. Unknown
-    /// targets are grouped under `None`.
+    /// targets are grouped under `None`. The [host's own probes](super::host_probes) are left out.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
     /// Those requests and the node's IP packets in order, as far as they are for a known address.
     pub(super) sent: Vec<Sent>,
@@ -66,6 +67,8 @@ pub(super) struct Observation {
     pub(super) mirrors_on_demand: bool,
     /// Whether an agent has steered with `--mirror auto`, in which routers share one router's rows.
     pub(super) shared_lookup: bool,
+    /// Whether the agent only heals, so that the limits of steering do not apply.
+    pub(super) only_heals: bool,
     /// Whether redirect flows were installed when the pings started.
     pub(super) redirected: bool,
 }
@@ -129,9 +132,13 @@ impl fmt::Display for Observation {
 
         let mut parts = Vec::new();
         if !self.rows.is_empty() {
-            let last_network = self.rows.keys().copied().fold(DEFAULT_UDNS, u8::max);
+            let routers = self.rows.range(..HOST_NETWORK).map(|(network, _)| *network);
+            let last_network = routers.fold(DEFAULT_UDNS, u8::max);
             let rows: Vec<_> = (0..=last_network).map(row_label).collect();
             parts.push(format!("rows {}", rows.join(" ")));
+        }
+        if self.rows.contains_key(&HOST_NETWORK) {
+            parts.push(format!("host's entry {}", row_label(HOST_NETWORK)));
         }
         if self.has_replied {
             parts.push("reply".to_owned());
@@ -153,7 +160,8 @@ impl fmt::Display for Observation {
                 Some(time) => format!(" {} ms", time.as_millis()),
                 None => String::new(),
             };
-            parts.push(format!("{network}: {answered}/{sent}{slowest}"));
+            let name = network_name(network);
+            parts.push(format!("{name}: {answered}/{sent}{slowest}"));
         }
 
         let requests: usize = self.requests.values().sum();

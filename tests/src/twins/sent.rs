@@ -19,6 +19,8 @@ pub(super) struct Sent {
     /// The Ethernet destination.
     pub(super) to: Mac,
     pub(super) content: Content,
+    /// Whether this is a request of the node's kernel.
+    pub(super) is_from_host: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +72,15 @@ impl Log {
             ip,
             to,
             content,
+            is_from_host: false,
         });
+    }
+
+    /// Notes that the node's kernel has sent the latest frame, and returns that frame.
+    pub(super) fn attribute_last_to_host(&mut self) -> Option<&Sent> {
+        let sent = self.frames.last_mut()?;
+        sent.is_from_host = true;
+        Some(sent)
     }
 
     pub(super) fn take(&mut self) -> Vec<Sent> {

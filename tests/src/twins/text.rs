@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
 use super::history::{
-    Address, DEFAULT_THRESHOLD, DEFAULT_UDNS, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS,
-    Networks, Owner, Step,
+    Address, DEFAULT_THRESHOLD, DEFAULT_UDNS, HOST_NETWORK, HOSTS, History, Host, MAX_CONNECTIONS,
+    MAX_UDNS, Networks, Owner, Step,
 };
 
 /// Returns the keyword for an enum variant.
@@ -20,7 +20,15 @@ pub(super) fn value_name(value: &impl ValueEnum) -> String {
         .unwrap_or_default()
 }
 
-/// Formats networks as a list such as `0,2,5-9`.
+/// Formats a network as its number, or as `host`.
+pub(super) fn network_name(network: u8) -> String {
+    match network {
+        HOST_NETWORK => "host".to_owned(),
+        _ => network.to_string(),
+    }
+}
+
+/// Formats networks as a list such as `0,2,5-9,host`.
 fn format_networks(networks: &Networks) -> String {
     let numbers: Vec<_> = networks.iter().collect();
     numbers
@@ -28,7 +36,7 @@ fn format_networks(networks: &Networks) -> String {
         .flat_map(|run| match run {
             // Three or more consecutive numbers become a range.
             [first, _, .., last] => vec![format!("{first}-{last}")],
-            _ => run.iter().map(ToString::to_string).collect(),
+            _ => run.iter().map(|network| network_name(**network)).collect(),
         })
         .collect::<Vec<_>>()
         .join(",")
@@ -89,6 +97,9 @@ impl fmt::Display for Step {
             Self::Leave(address, host) => write!(f, "leave {address} {host}"),
             Self::Send(address, host, frame_kind) => {
                 write!(f, "send {address} {host} {}", value_name(frame_kind))
+            }
+            Self::MissAnnouncement(address, host, networks) => {
+                write!(f, "miss {address} {host} {}", format_networks(networks))
             }
             Self::Dispute(address, host, seconds) => {
                 write!(f, "dispute {address} {host} {seconds}")
@@ -205,11 +216,12 @@ impl Words<'_> {
             ),
             "leave" => Step::Leave(self.variant()?, self.host()?),
             "send" => Step::Send(self.variant()?, self.host()?, self.variant()?),
+            "miss" => Step::MissAnnouncement(self.variant()?, self.host()?, self.networks(udns)?),
             "dispute" => Step::Dispute(self.variant()?, self.host()?, self.argument()?.parse()?),
-            "ping" => Step::Ping(self.variant()?, self.networks(udns)?, self.connections()?),
+            "ping" => Step::Ping(self.variant()?, self.senders(udns)?, self.connections()?),
             "talk" => Step::PingFor(
                 self.variant()?,
-                self.networks(udns)?,
+                self.senders(udns)?,
                 self.argument()?.parse()?,
             ),
             "age" => Step::ExpireRows(self.variant()?, self.networks(udns)?),
@@ -256,8 +268,22 @@ impl Words<'_> {
     }
 
     fn networks(&mut self, udns: u8) -> Result<Networks> {
+        let networks = self.senders(udns)?;
+        ensure!(
+            !networks.contains(&HOST_NETWORK),
+            "only `ping` and `talk` take `host`"
+        );
+        Ok(networks)
+    }
+
+    /// Parses a list of networks that may include `host`.
+    fn senders(&mut self, udns: u8) -> Result<Networks> {
         let mut networks = Networks::new();
         for part in self.argument()?.split(',') {
+            if part == "host" {
+                networks.insert(HOST_NETWORK);
+                continue;
+            }
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let first: u8 = first.parse()?;
             let last: u8 = last.parse()?;
@@ -297,6 +323,7 @@ mod tests {
             ("ping a4 4", "expected network numbers from 0 to 3"),
             ("ping a4 1-9", "expected network numbers from 0 to 3"),
             ("ping a4 1 x21", "`x21` is not one of x1 to x20"),
+            ("age a4 1,host", "only `ping` and `talk` take `host`"),
             ("udns 20", "`udns` must come before all steps"),
             ("ping c4 1", "`c4` is not one of a4, b4"),
             ("leave a4 h9", "`h9` is not one of h1 to h4"),

@@ -16,10 +16,11 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv, send};
 
 use super::history::Address;
+use super::host_probes::HostProbes;
 use super::hosts::Hosts;
 use super::meter::Bucket;
 use super::packets::{AddressPlan, Reaction, noise};
-use super::sent::Log;
+use super::sent::{Log, Sent};
 use super::traffic::delivered_packet;
 use crate::frames::ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV6};
 use crate::frames::{arp, ipv6, ndp};
@@ -126,12 +127,13 @@ impl Wire {
             stop: AtomicBool::new(false),
             routers: u32::from(lab.state().udns) + 1,
         });
+        let host_probes = HostProbes::open(lab)?;
         let (id_sender, id_receiver) = mpsc::channel();
         let thread = thread::spawn({
             let shared = Arc::clone(&shared);
             move || {
                 id_sender.send(nix::unistd::gettid().as_raw())?;
-                shared.serve()
+                shared.serve(host_probes)
             }
         });
         Ok(Self {
@@ -198,7 +200,7 @@ impl Shared {
     }
 
     /// Runs the responder thread, which queues each reply until its simulated latency has passed.
-    fn serve(&self) -> Result<()> {
+    fn serve(&self, mut host_probes: HostProbes) -> Result<()> {
         let mut replies: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
         let mut buffer = [0; 2048];
         let mut next_delivery = Instant::now();
@@ -229,7 +231,9 @@ impl Shared {
                 &mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)],
                 timeout,
             )?;
-            let length = match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
+            let received = recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT);
+            host_probes.read()?;
+            let length = match received {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 result => result.context("cannot receive frames from the node")?,
             };
@@ -247,7 +251,14 @@ impl Shared {
                     owner_replies,
                     proxy_reply,
                 }) => {
-                    *state.requests.entry(target).or_default() += 1;
+                    let is_host_probe = host_probes.take(&buffer[..length])
+                        && target.is_some()
+                        && log
+                            .attribute_last_to_host()
+                            .is_some_and(Sent::is_unicast_request);
+                    if !is_host_probe {
+                        *state.requests.entry(target).or_default() += 1;
+                    }
                     let due = Instant::now() + LATENCY;
                     replies.extend(owner_replies.into_iter().map(|frame| (due, frame)));
                     if let Some(frame) = proxy_reply {

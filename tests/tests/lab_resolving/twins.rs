@@ -8,6 +8,8 @@
 //! the steps. The less obvious ones are:
 //!
 //! - `ping a4 1 x2` uses two connections at once, and `talk a4 1 5` keeps pinging for five seconds.
+//! - `ping a4 1,host` also pings from the node's own host.
+//! - `miss a4 h2 1` is an announcement that the router of network 1 misses.
 //! - `share` gives an address another owner. With `balance`, the owners take turns to reply.
 //! - After `hang`, an owner answers only ARP and NDP. `refuse` makes a host refuse the traffic, and
 //!   `deliver` makes it forward packets from another subnet to the node.
@@ -230,6 +232,17 @@ fn host_gets_its_traffic_back_from_a_proxy_that_stood_in() {
     };
     let absences = [absence("a4", "icmp-errors"), absence("a6", "resets")];
     assert_no_regression(&[&format!("agent start; {}", absences.join("; "))]);
+}
+
+#[test]
+fn former_holder_that_still_replies_costs_the_host_nothing() {
+    let case = parse_case(
+        "agent start; ping gateway4 1,host; share gateway4 h3; hang gateway4 h1; \
+         miss gateway4 h3 1; talk gateway4 1,host 4; \
+         move a6 h1; ping a6 1,host; share a6 h2; hang a6 h1; send a6 h2 request-for-node; \
+         talk a6 1,host 7",
+    );
+    assert_cases_pass(Release::Master, &[Mode::Auto, Mode::Heal], &[case]);
 }
 
 /// Asserts that the history shows no regression, and that with the agent each `talk` that directly

@@ -1,6 +1,7 @@
 //! Generates reproducible random histories for the twin labs. A history is built from episodes:
 //! short scenarios such as a failover, row expiry or an agent crash. `history.rs` defines the terms.
 
+mod former_holders;
 mod hidden_moves;
 mod stopping;
 
@@ -8,8 +9,9 @@ use clap::ValueEnum as _;
 use fastrand::Rng;
 
 use super::history::{
-    Address, Agent, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOSTS, History, Host,
-    MAX_BUFFERED, MAX_CONNECTIONS, MAX_UDNS, MacKind, Networks, Owner, Reply, SOURCE, Step,
+    Address, Agent, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, HOSTS,
+    History, Host, MAX_BUFFERED, MAX_CONNECTIONS, MAX_UDNS, MacKind, Networks, Owner, Reply,
+    SOURCE, Step,
 };
 use super::hosts::Hosts;
 
@@ -61,9 +63,13 @@ pub fn generate(seed: u64) -> History {
     }
 
     let is_slow = has_short_threshold || is_large || moves_address_block || has_large_localnet;
-    // A hidden move takes as long as several other episodes.
-    let has_hidden_move = generator.percent_chance(if is_slow { 25 } else { 50 });
-    let episode_count = generator.rng.u8(match (is_slow, has_hidden_move) {
+    let episode_roll = generator.rng.u8(..100);
+    let has_hidden_move = episode_roll < if is_slow { 25 } else { 50 };
+    // If two MACs reply to OVN's own broadcasts, either lab gets the wrong one by chance.
+    let has_former_holder = episode_roll >= 62 && !has_short_threshold;
+    // Each of the two takes as long as several other episodes.
+    let has_long_episode = has_hidden_move || has_former_holder;
+    let episode_count = generator.rng.u8(match (is_slow, has_long_episode) {
         (true, true) => 2..=3,
         (true, false) => 4..=5,
         (false, true) => 3..=6,
@@ -81,8 +87,12 @@ pub fn generate(seed: u64) -> History {
     }
 
     generator.ensure_agent_running();
-    if has_hidden_move {
-        let address = generator.add_hidden_move(addresses[0], has_short_threshold);
+    if has_long_episode {
+        let address = if has_hidden_move {
+            generator.add_hidden_move(addresses[0], has_short_threshold)
+        } else {
+            generator.add_former_holder(addresses[0])
+        };
         if !addresses.contains(&address) {
             addresses.push(address);
         }
@@ -105,6 +115,9 @@ pub fn generate(seed: u64) -> History {
     generator
         .steps
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
+    if generator.percent_chance(60) {
+        generator.add_host_to_pings();
+    }
     History {
         threshold: if has_short_threshold {
             SHORT_THRESHOLD.into()
@@ -223,6 +236,17 @@ impl Generator {
             .unwrap_or(1);
         let per_pod = self.one_of(&[1, 1, max_per_pod.min(2), max_per_pod]);
         self.push(Step::Ping(address, networks, per_pod));
+    }
+
+    /// Makes the node's own host take part in most pings.
+    fn add_host_to_pings(&mut self) {
+        for step in &mut self.steps {
+            if let Step::Ping(_, networks, _) | Step::PingFor(_, networks, _) = step
+                && self.rng.u8(..4) > 0
+            {
+                networks.insert(HOST_NETWORK);
+            }
+        }
     }
 
     /// Moves a block of several hundred in-use addresses to another host.

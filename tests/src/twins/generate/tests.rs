@@ -18,7 +18,7 @@ fn histories_cover_all_steps_forms_and_owner_kinds() {
                  virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
                  noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
                  agent freeze,agent lose-database,agent lose-lock,x2,x4,x20,1-20,stray a,stray gateway,proxy,\
-                 hang,resets,icmp-errors,second-virtual-mac,deliver";
+                 hang,resets,icmp-errors,second-virtual-mac,deliver,host,miss a,miss gateway";
     let words = steps.split(',').map(str::to_owned);
     let forms = FrameKind::value_variants().iter().map(value_name);
     let addresses = Address::value_variants().iter().map(value_name);

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::control::Control;
 use super::excuse::{Excuse, Limit, PingComparison};
-use super::history::{Address, History, SOURCE, Step};
+use super::history::{Address, HOST_NETWORK, History, Step, is_follower};
 use super::limits::LimitTracker;
 use super::pods::{RETRY, TRIES};
 use super::probe_rules::ProbeRules;
@@ -33,7 +33,8 @@ const MAX_EXTRA_LOST_PINGS: usize = 2;
 /// How the node did worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A pod lost connectivity or saw a noticeable delay, or a host could not resolve the node.
+    /// A pod or the node's own host lost connectivity or saw a noticeable delay, or a neighbour
+    /// could not resolve the node.
     Reachability,
     /// The node sent more ARP requests and NS.
     Requests,
@@ -70,7 +71,7 @@ pub struct Verdict {
     pub differences: Vec<Difference>,
     /// The known limits that explain all other differences.
     pub known_limits: BTreeSet<Limit>,
-    /// The control run needed to judge a loss on the source, if any.
+    /// The control run needed to judge a loss on the source or the host, if any.
     pub(super) control: Option<Control>,
 }
 
@@ -120,8 +121,10 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             tracker.allowed_old_mac_probes(step, address, with),
         );
 
-        // Handle the source (network 0) last, because its control run depends on the followers.
-        for &network in with.echoes.keys().rev() {
+        // Handle the host and the source last, because their control run depends on the followers.
+        let mut networks: Vec<_> = with.echoes.keys().rev().copied().collect();
+        networks.sort_by_key(|network| !is_follower(*network));
+        for network in networks {
             let pings = PingComparison {
                 address,
                 network,
@@ -165,14 +168,18 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                     verdict.known_limits.insert(limit);
                 }
             } else if let Some(text) = regression {
-                if network == SOURCE && control.affects(history, index) {
+                if !is_follower(network) && control.affects(history, index) {
                     needs_control = true;
                 }
+                let sender = match network {
+                    HOST_NETWORK => "the host".to_owned(),
+                    _ => format!("network {network}"),
+                };
                 verdict.add(Difference {
                     kind: Kind::Reachability,
                     address: Some(address),
                     step: index,
-                    text: format!("step {}, `{step}`: network {network} {text}", index + 1),
+                    text: format!("step {}, `{step}`: {sender} {text}", index + 1),
                 });
             }
         }
@@ -278,10 +285,10 @@ impl Verdict {
     }
 }
 
-/// Describes how a network's pings did worse with the agent. For the source, they must also be
-/// worse than in the control run, if there is one.
+/// Describes how a network's pings did worse with the agent. For the source and the host, they must
+/// also be worse than in the control run, if there is one.
 fn regression_against_baselines(step: &Step, pings: &PingComparison<'_>) -> Option<String> {
-    if pings.network == SOURCE
+    if !is_follower(pings.network)
         && let Some(control_run) = pings.without.control.as_deref()
     {
         let against_control = PingComparison {

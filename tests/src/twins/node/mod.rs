@@ -5,6 +5,7 @@
 //! The *fan-out* copies ARP and NDP to every gateway router. The agent *steers* them to one router,
 //! the *source*, instead. The other routers are *followers*.
 
+mod host;
 mod rows;
 
 use std::net::IpAddr;
@@ -17,8 +18,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, History, Host, LabSize, Networks,
-    Owner, Step,
+    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, History, Host,
+    LabSize, Networks, Owner, Step,
 };
 use super::hosts::Hosts;
 use super::load::Threads;
@@ -29,8 +30,8 @@ use super::record::{Observation, Record};
 use super::text::value_name;
 use super::wire::{Noise, State, Wire};
 use crate::lab::{
-    AgentProcess, BRIDGE, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
-    check_interrupted, wait_until,
+    AgentProcess, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release, check_interrupted,
+    wait_until,
 };
 use crate::rig::LockHolder;
 use crate::{redirects, vm};
@@ -56,10 +57,18 @@ pub enum Mode {
     All,
     /// Mirror only the rows that a follower uses
     Asked,
+    /// Heal without steering
+    Heal,
     /// Run the agent with all feature gates off
     Observe,
     /// Run without the agent, so any difference is caused by the harness
     NoAgent,
+}
+
+impl Mode {
+    pub(super) fn steers(self) -> bool {
+        matches!(self, Self::Auto | Self::All | Self::Asked)
+    }
 }
 
 impl fmt::Display for Mode {
@@ -132,12 +141,7 @@ impl Node {
             builder = builder.kernel_datapath();
         }
         let lab = builder.pods_on_networks(0..=udns.into()).start()?;
-        for family in ["ipv4", "ipv6"] {
-            // The kernel probes a neighbour 5 s after replying to it. Postpone that probe, since it
-            // would race with the end of the history.
-            let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
-            lab.node_netns().sysctl(&key, "86400")?;
-        }
+        host::add_default_routes(&lab)?;
 
         let mut node = Self {
             mode,
@@ -163,12 +167,12 @@ impl Node {
         // Check connectivity first, since two broken labs would trivially agree. This also lets the
         // pods resolve their routers.
         for address in [Address::Gateway4, Address::Gateway6] {
-            let step = Step::Ping(address, (0..=udns).collect(), 1);
+            let senders = || (0..=udns).chain([HOST_NETWORK]);
+            let step = Step::Ping(address, senders().collect(), 1);
             wait_until(TIMEOUT, format_args!("replies to `{step}`"), || {
                 let has_peer = false;
                 let observation = node.step(&step, has_peer)?;
-                let mut replies =
-                    (0..=udns).map(|network| observation.time_to_all_replies(network));
+                let mut replies = senders().map(|network| observation.time_to_all_replies(network));
                 ensure!(replies.all(|reply| reply.is_some()), "{observation}");
                 Ok(())
             })?;
@@ -316,6 +320,7 @@ impl Node {
         self.agent_state = Agent::Absent;
         self.has_run_without_steering = false;
         self.has_steered = false;
+        host::reset_neighbours(&self.lab, history)?;
         // Retry, because a late reply to a probe can recreate a row.
         wait_until(TIMEOUT, "the MAC bindings to be cleared", || {
             self.lab.clear_mac_bindings()?;
@@ -355,6 +360,11 @@ impl Node {
                 observation.rows.insert(network, *mac);
             }
         }
+        if step.has_host_traffic()
+            && let Some(mac) = self.lab.host_neighbour(last_ip.parse()?)?
+        {
+            observation.rows.insert(HOST_NETWORK, mac);
+        }
 
         match *step {
             Step::Move(..)
@@ -392,6 +402,13 @@ impl Node {
                 )?;
             }
             Step::Send(address, host, frame_kind) => self.send(address, host, frame_kind)?,
+            Step::MissAnnouncement(address, host, ref networks) => {
+                let networks = networks.iter().map(|number| Network((*number).into()));
+                self.lab.while_routers_miss_broadcasts(networks, || {
+                    self.send(address, host, FrameKind::Announcement)?;
+                    self.settle()
+                })??;
+            }
             Step::SendAsNonOwner(address, host, frame_kind) => {
                 let sender = self
                     .wire
@@ -434,6 +451,7 @@ impl Node {
         observation.has_replied = mem::take(&mut self.wire.state().has_replied);
         observation.mirrors_on_demand = self.has_steered && self.mode == Mode::Asked;
         observation.shared_lookup = self.has_steered && self.mode == Mode::Auto;
+        observation.only_heals = self.mode == Mode::Heal;
         Ok(observation)
     }
 

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::excuse::Limit;
-use super::history::{Address, Agent, AgentStep, FrameKind, Step};
+use super::history::{Address, Agent, AgentStep, FrameKind, Owner, Step};
 use super::hosts::Hosts;
 use super::sent::{Content, Sent};
 use crate::frames::Mac;
@@ -40,6 +40,8 @@ pub(super) struct ProbeRules {
     agent: Agent,
     /// Other nodes that have become next hops.
     routed_peers: BTreeSet<Address>,
+    /// The MAC in the last frame that a host has sent unasked for each address.
+    claims: BTreeMap<Address, Mac>,
     neighbours: BTreeMap<(Address, IpAddr), Neighbour>,
 }
 
@@ -58,6 +60,14 @@ impl ProbeRules {
             Step::DrainNode(address) => {
                 self.routed_peers.insert(address);
             }
+            Step::Send(address, host, _)
+            | Step::MissAnnouncement(address, host, _)
+            | Step::SendAsNonOwner(address, host, _) => {
+                let sender = hosts
+                    .owner(address, host)
+                    .unwrap_or(Owner::with_defaults(host));
+                self.claims.insert(address, sender.mac_for(address));
+            }
             _ => {}
         }
 
@@ -70,6 +80,7 @@ impl ProbeRules {
                 let address = sent.address;
                 let is_next_hop = address.is_gateway() || self.routed_peers.contains(&address);
                 let neighbour = self.neighbours.entry((address, sent.ip)).or_default();
+                neighbour.claimant = self.claims.get(&address).copied();
                 let limit = neighbour.follow(sent, is_next_hop);
                 excused.extend(limit.map(|limit| (address, limit)));
             }
@@ -143,6 +154,7 @@ struct Neighbour {
     paths: BTreeMap<Mac, Path>,
     /// Whether any MAC has ever answered a packet.
     has_answered: bool,
+    claimant: Option<Mac>,
     /// The last broadcast that got a reply, and the MACs that replied.
     last_resolution: Option<(Duration, Vec<Mac>)>,
     /// The broadcasts that look for a replaced MAC's host.
@@ -162,15 +174,16 @@ impl Neighbour {
             }
             Content::Request { replied, proven } => (replied, proven),
         };
-        let limit = if sent.is_broadcast() {
-            let limit = self.excuse_broadcast(at);
-            if !replied.is_empty() {
-                self.last_resolution = Some((at, replied.clone()));
-            }
-            limit
+        let limit = if sent.is_from_host {
+            None
+        } else if sent.is_broadcast() {
+            self.excuse_broadcast(at)
         } else {
             self.excuse_unicast(at, to, is_next_hop)
         };
+        if sent.is_broadcast() && !replied.is_empty() {
+            self.last_resolution = Some((at, replied.clone()));
+        }
         for mac in proven {
             let path = self.paths.entry(*mac).or_default();
             path.proven_at = [Some(at), path.proven_at[0]];
@@ -201,6 +214,7 @@ impl Neighbour {
 
     fn excuse_unicast(&mut self, at: Duration, mac: Mac, is_next_hop: bool) -> Option<Limit> {
         let is_urgent = self.has_silent_successor(mac);
+        let may_be_better = self.may_be_better(at, mac);
         let path = self.paths.entry(mac).or_default();
         if let Some((since, macs)) = &self.last_resolution
             && macs.iter().any(|other| *other != mac)
@@ -225,7 +239,9 @@ impl Neighbour {
             return Some(Limit::ReplacedMacProbes);
         } else if is_next_hop && path.admits_routine_probe(at) {
             (Limit::NextHopProbes, UNICASTS_PER_CHECK)
-        } else if path.admits_check(at, self.has_answered) {
+        } else if path.admits_check(at, self.has_answered)
+            || (may_be_better && path.as_better_mac.admits(at, MIN_PAUSE))
+        {
             (Limit::HealingProbes, UNICASTS_PER_CHECK)
         } else {
             return None;
@@ -239,6 +255,15 @@ impl Neighbour {
             broadcasts_left: BROADCASTS_PER_CHECK,
         });
         Some(limit)
+    }
+
+    /// Whether the check of another, silent MAC may ask `mac` instead. Then `mac` must have answered
+    /// traffic, replied to a request or claimed the address.
+    fn may_be_better(&self, at: Duration, mac: Mac) -> bool {
+        let has_shown_itself = |path: &Path| path.has_answered || path.proven_at[0].is_some();
+        let mut others = self.paths.iter().filter(|(other, _)| **other != mac);
+        (self.claimant == Some(mac) || self.paths.get(&mac).is_some_and(has_shown_itself))
+            && others.any(|(_, path)| path.is_silent(at))
     }
 
     /// Whether the latest packet went to another MAC than `replaced`, which did not answer it.
@@ -255,6 +280,8 @@ impl Neighbour {
 #[derive(Debug, Default)]
 struct Path {
     last_packet: Option<Duration>,
+    /// Whether a packet to this MAC has ever had an answer from it.
+    has_answered: bool,
     /// The latest run of packets that this MAC has not answered.
     silence: Option<Silence>,
     /// The last two replies, the latest first.
@@ -266,6 +293,8 @@ struct Path {
     replaced: Option<Replaced>,
     routine: Timer,
     retries: Timer,
+    /// The probes that this MAC gets in place of a silent one.
+    as_better_mac: Timer,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -313,6 +342,7 @@ impl Path {
     fn follow_packet(&mut self, at: Duration, mac: Mac, answered_by: Option<Mac>) {
         let previous_packet = self.last_packet.replace(at);
         if answered_by == Some(mac) {
+            self.has_answered = true;
             return;
         }
         let is_total = answered_by.is_none();
@@ -327,6 +357,12 @@ impl Path {
         });
     }
 
+    /// Whether the MAC has just left a packet unanswered.
+    fn is_silent(&self, at: Duration) -> bool {
+        self.silence
+            .is_some_and(|silence| at < silence.last_packet + REACTION_TIME)
+    }
+
     /// Whether packets that the MAC did not answer give a reason for another check.
     fn is_suspect(&self, at: Duration) -> bool {
         self.silence.is_some_and(|silence| {
@@ -334,7 +370,7 @@ impl Path {
                 .checked_at
                 .is_none_or(|checked_at| checked_at < silence.last_packet);
             let lasts = Some(silence.last_packet) == self.last_packet;
-            at < silence.last_packet + REACTION_TIME || (lasts && is_unchecked)
+            self.is_silent(at) || (lasts && is_unchecked)
         })
     }
 
@@ -345,8 +381,12 @@ impl Path {
             && self.retries.admits(at, RETRY_PAUSE)
     }
 
-    /// A replaced MAC gets single probes, at pauses of a quarter of the time since.
+    /// A replaced MAC gets single probes, at pauses of a quarter of the time since. If it used to
+    /// answer the traffic, it gets them only while its successor does not.
     fn admits_probe_of_replaced(&mut self, at: Duration, is_urgent: bool) -> bool {
+        if self.has_answered && !is_urgent {
+            return false;
+        }
         self.replaced
             .as_mut()
             .is_some_and(|Replaced { since, timer }| {

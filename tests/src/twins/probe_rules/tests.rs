@@ -41,6 +41,7 @@ impl Wire {
             ip: AddressPlan::default().ip(self.address),
             to,
             content,
+            is_from_host: false,
         };
         !self
             .rules
@@ -81,7 +82,6 @@ impl Wire {
 
     /// Lets the old MAC die, and a check find the new one at 2 s.
     fn replace_mac(&mut self) {
-        self.packet(0, OLD, Some(OLD));
         self.packet(100, OLD, None);
         for at in [1700, 1800, 1900] {
             assert!(self.request(at, OLD.mac(), None));
@@ -166,7 +166,26 @@ fn dead_mac_is_retried_only_while_pods_send() {
 }
 
 #[test]
-fn replaced_mac_is_probed_ever_more_rarely_for_ten_minutes() {
+fn replaced_mac_gets_no_probe_while_its_successor_answers() {
+    let mut wire = Wire::new(Address::A4);
+    healthy(&mut wire, 0);
+    wire.replace_mac();
+    let seconds = wire.allowed_seconds(3..30, None, |wire, at| wire.packet(at, NEW, Some(NEW)));
+    assert_eq!(seconds, [0; 0]);
+}
+
+#[test]
+fn announced_mac_is_probed_only_while_another_is_silent() {
+    let mut wire = Wire::new(Address::A4);
+    unanswered(&mut wire, 0);
+    assert!(!wire.request(500, NEW.mac(), None));
+    wire.play("share a4 h2; miss a4 h2 1");
+    assert!(wire.request(1000, NEW.mac(), Some(NEW)));
+    assert!(!wire.request(5000, NEW.mac(), Some(NEW)));
+}
+
+#[test]
+fn replaced_mac_that_never_answered_is_probed_ever_more_rarely() {
     let mut wire = Wire::new(Address::A4);
     wire.replace_mac();
     let seconds = wire.allowed_seconds(3..700, None, |_, _| {});
@@ -178,6 +197,7 @@ fn replaced_mac_is_probed_ever_more_rarely_for_ten_minutes() {
 #[test]
 fn replaced_mac_is_probed_each_second_while_its_successor_is_silent() {
     let mut wire = Wire::new(Address::A4);
+    healthy(&mut wire, 0);
     wire.replace_mac();
     let seconds = wire.allowed_seconds(3..30, None, |wire, at| wire.packet(at, NEW, None));
     assert_eq!(seconds, (3..30).collect::<Vec<_>>());

@@ -517,3 +517,15 @@ fn missing_reply_from_node_is_reported() {
         assert_eq!(twins.verdict(), expected);
     }
 }
+
+#[test]
+fn limits_of_steering_excuse_neither_the_host_nor_an_agent_that_only_heals() {
+    let loss = || {
+        stale_row(
+            "agent start; move a4 h1; agent kill; move a4 h2; send a4 h2 announcement; ping a4 1",
+        )
+    };
+    assert_eq!(loss().verdict(), excused_by(Limit::AgentDead));
+    assert_eq!(loss().sent_by_host().verdict(), differs(Kind::Reachability));
+    assert_eq!(loss().only_heals().verdict(), differs(Kind::Reachability));
+}

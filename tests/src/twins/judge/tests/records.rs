@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Kind, Limit, judge};
-use crate::twins::history::{Address, History, Host, SOURCE, Step};
+use crate::twins::history::{Address, HOST_NETWORK, History, Host, SOURCE, Step};
 use crate::twins::record::{Echo, Observation, Record};
 
 /// The network that sends the pings.
@@ -145,6 +145,22 @@ impl Twins {
             echoes.insert(SOURCE, echoes[&FOLLOWER].clone());
         }
         self
+    }
+
+    /// Gives network 1's row and ping results to the host instead.
+    pub(super) fn sent_by_host(self) -> Self {
+        self.update_last_step([(); 2], |observation, ()| {
+            let echoes = observation.echoes.remove(&FOLLOWER).unwrap();
+            observation.echoes.insert(HOST_NETWORK, echoes);
+            let row = observation.rows.remove(&FOLLOWER);
+            observation.rows.extend(row.map(|mac| (HOST_NETWORK, mac)));
+        })
+    }
+
+    pub(super) fn only_heals(self) -> Self {
+        self.update_last_step([false, true], |observation, only_heals| {
+            observation.only_heals = only_heals;
+        })
     }
 
     pub(super) fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {

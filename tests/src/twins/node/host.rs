@@ -1,0 +1,34 @@
+//! Prepares the node's own network namespace, the *host*, for a history.
+
+use anyhow::Result;
+
+use crate::lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6};
+use crate::twins::history::History;
+
+/// Linux's default for `delay_first_probe_time`, in seconds.
+const DEFAULT_PROBE_DELAY: &str = "5";
+const ONE_DAY: &str = "86400";
+
+pub(super) fn add_default_routes(lab: &Lab) -> Result<()> {
+    Ok(lab.node_netns().ip(&format!(
+        "route add 0.0.0.0/0 via {GATEWAY_IPV4} src {NODE_IPV4}\n\
+         route add ::/0 via {GATEWAY_IPV6} src {NODE_IPV6}\n"
+    ))?)
+}
+
+/// Removes the host's dynamic neighbour entries, and sets whether it probes the next ones.
+pub(super) fn reset_neighbours(lab: &Lab, history: &History) -> Result<()> {
+    // The reply to the host's probe also corrects the routers, which is how a node without the
+    // agent recovers. A history without the host's traffic shows what happens without that help.
+    let delay = if history.has_host_traffic() {
+        DEFAULT_PROBE_DELAY
+    } else {
+        ONE_DAY
+    };
+    let host = lab.node_netns();
+    for family in ["ipv4", "ipv6"] {
+        let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
+        host.sysctl(&key, delay)?;
+    }
+    Ok(host.ip(&format!("neigh flush dev {BRIDGE}\n"))?)
+}
