@@ -1,9 +1,10 @@
 //! Moves addresses from one machine to another in the ways that real gateways and servers fail
-//! over, always without an announcement. Shared by the kernel and userspace datapath tests.
+//! over. Shared by the kernel and userspace datapath tests.
 
 mod machine;
 mod tap;
 mod traffic;
+pub mod two_macs;
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -73,6 +74,7 @@ impl Kind {
 }
 
 /// Two machines that share an IPv4 and an IPv6 address, and a pod's traffic that depends on them.
+/// Neither machine announces the addresses.
 #[derive(Debug)]
 pub struct Failover {
     kind: Kind,

@@ -130,6 +130,7 @@ pub struct Answer {
 #[derive(Debug, Default)]
 struct Record {
     attempts: AtomicU32,
+    queries: Mutex<Vec<(Instant, IpAddr)>>,
     answers: Mutex<Vec<Answer>>,
 }
 
@@ -170,6 +171,8 @@ impl Client {
         let gap = period / u32::try_from(addresses.len()).unwrap();
         let mut addresses = Vec::from(addresses);
         Self::start(namespace, gap, move |record, end| {
+            let query = (Instant::now(), addresses[0]);
+            record.queries.lock().unwrap().push(query);
             // A query that cannot be sent counts as unanswered.
             let _ = socket.send_to(b"?", (addresses[0], PORT));
             addresses.rotate_left(1);
@@ -227,6 +230,21 @@ impl Client {
     /// Returns the answers so far, the oldest first.
     pub fn answers(&self) -> Vec<Answer> {
         self.record.answers.lock().unwrap().clone()
+    }
+
+    /// Returns how many UDP queries to `address` since `start` have no answer. Late answers count,
+    /// so that a busy machine does not look like an outage.
+    pub fn lost_since(&self, address: IpAddr, start: Instant) -> u32 {
+        let is_counted = |time: Instant, ip: IpAddr| time > start && ip == address;
+        let mut queries = self.record.queries.lock().unwrap().clone();
+        queries.retain(|(time, ip)| is_counted(*time, *ip));
+        let mut answers = self.answers();
+        answers.retain(|answer| is_counted(answer.time, answer.address));
+        queries
+            .len()
+            .saturating_sub(answers.len())
+            .try_into()
+            .unwrap()
     }
 
     /// Waits until the client has sent another `duration`'s worth of traffic.

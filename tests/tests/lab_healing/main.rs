@@ -11,6 +11,7 @@ mod ownership;
 mod pitfalls;
 mod settings;
 mod shared_lookup;
+mod two_macs;
 mod wire;
 
 use neighsteer_tests::{

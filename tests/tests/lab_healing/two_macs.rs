@@ -1,0 +1,57 @@
+//! Tests that the host and the pods keep or find the MAC that serves, while another MAC also
+//! answers ARP and NDP for the address.
+
+use std::time::Duration;
+
+use neighsteer_tests::{
+    control_plane::wait_for_meter_refill,
+    failovers::two_macs::{Role, TwoMacs, assert_outages_within_limits},
+    healing::healing_agent,
+    lab::{Lab, Network},
+    rig::Rig,
+};
+
+/// Longer than the agent waits before it tries a next hop's previous MAC.
+const TIME_TO_FORWARD: Duration = Duration::from_secs(15);
+/// By this time, Linux has usually given up a former holder's MAC without the agent's help.
+const ABSENCE: Duration = Duration::from_secs(35);
+
+/// The faults mostly wait, so they overlap on one lab. Each has its own machines and addresses.
+fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
+    let rig = Rig::from_lab(Lab::builder().pods_on_networks([0, 1]).start().unwrap());
+    let _agent = healing_agent(&rig, &[mode_flag]);
+    let mut moved = TwoMacs::start(&rig, 1, Role::Vips(1));
+    let mut moved_virtual = TwoMacs::start(&rig, 2, Role::VipWithVirtualMac);
+    // The agent checks a virtual MAC after a second, and then only after half a minute.
+    moved_virtual.move_silently();
+    moved.move_silently();
+
+    let [mut missed, mut stolen, mut slow] =
+        [3, 4, 5].map(|number| TwoMacs::start(&rig, number, Role::Gateway));
+    let mut requesting = TwoMacs::start(&rig, 6, Role::Vips(1));
+    let mut many = TwoMacs::start(&rig, 7, Role::Vips(8));
+    many.warm_up();
+    missed.fail_over_missed_by(&[Network::DEFAULT, Network(1)]);
+    requesting.fail_over_with_request();
+    wait_for_meter_refill();
+    stolen.announce_falsely();
+    slow.fail_over_slowly(TIME_TO_FORWARD);
+    // OVN's meter drops further copies of these announcements.
+    many.fail_over_missed_by(&[Network(1)]);
+
+    moved_virtual.keep_sending_until(ABSENCE);
+    moved_virtual.bring_former_holder_back();
+    moved.bring_former_holder_back();
+    let cases = [missed, many, requesting, moved, moved_virtual, stolen, slow];
+    assert_outages_within_limits(&rig, &cases);
+}
+
+#[test]
+fn traffic_stays_with_the_mac_that_serves_with_steering() {
+    assert_traffic_stays_with_serving_mac("--steer");
+}
+
+#[test]
+fn traffic_stays_with_the_mac_that_serves_without_steering() {
+    assert_traffic_stays_with_serving_mac("--heal");
+}
