@@ -301,3 +301,26 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     send(&arp_reply(BRIDGE_MAC));
     pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
 }
+
+#[test]
+fn no_filter_is_added_to_a_shared_block() {
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Tc);
+    options.clsact = true;
+    assert!(!datapath::netlink::has_shared_block(UPLINK));
+    run(
+        "tc",
+        &[
+            "qdisc",
+            "add",
+            "dev",
+            UPLINK,
+            "ingress_block",
+            "7",
+            "ingress",
+        ],
+    );
+    let is_offloaded = true;
+    let error = datapath::attach::attach_member(&options, &[], is_offloaded).unwrap_err();
+    assert!(error.is_shared_block(), "{error}");
+}

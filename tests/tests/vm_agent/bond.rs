@@ -1,11 +1,12 @@
-//! Tests that routers track a neighbour whose Linux bond fails over. This has to run in a VM
-//! because only the VM kernels support bonding.
+//! Tests that routers track a neighbour whose Linux bond fails over, and a bond as the uplink.
+//! This has to run in a VM because only the VM kernels support bonding.
 
 use std::{net::Ipv4Addr, process::Command, time::Duration};
 
 use neighsteer_tests::{
-    lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network},
+    lab::{BRIDGE, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network},
     rig::eventually,
+    vm,
 };
 use serde_json::json;
 
@@ -159,4 +160,41 @@ fn bond_failover_updates_all_routers_without_incident() {
     // `over` lists closed incidents, and `left_out` counts omitted ones.
     let no_incidents = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, no_incidents);
+}
+
+/// With `hw-offload`, ovs-vswitchd gives a Linux bond a tc block that its members share.
+#[test]
+#[ignore = "needs `cargo xtask vm run`"]
+fn offloaded_bond_is_steered_without_a_problem() {
+    let Some(mut rig) = start_rig() else { return };
+    let uplink = rig.lab.uplink();
+    rig.lab.vsctl(["del-port", BRIDGE, &uplink]).unwrap();
+    let offload = "other_config:hw-offload=true";
+    rig.lab
+        .vsctl(["set", "Open_vSwitch", ".", offload])
+        .unwrap();
+    rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    ip(
+        rig.lab.node_netns().name(),
+        &format!(
+            "link set {uplink} down
+             link set {uplink} name member0
+             link add {uplink} type bond mode active-backup
+             link set member0 master {uplink}
+             link set {uplink} up"
+        ),
+    );
+    rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+
+    let _agent = rig.steering_agent();
+    let lacks_tcx = vm::kernel().as_deref() == Some("6.1");
+    rig.wait_until_status("a status without problems", |status| {
+        status["problems"] == json!([])
+            && status["groups"][0]["not_counted"].is_string() == lacks_tcx
+    });
+    let checks = rig.json(&["doctor"]).to_string();
+    for note in ["shared tc block", "clsact instead of TCX"] {
+        assert_eq!(checks.contains(note), lacks_tcx, "{checks}");
+    }
 }

@@ -145,6 +145,20 @@ pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E
     }
 }
 
+/// Why no filter is added to an interface whose ingress qdisc has a shared block.
+#[derive(Debug, thiserror::Error)]
+#[error("its tc block is shared with other interfaces, so the program needs TCX")]
+pub(crate) struct SharedBlock;
+
+impl DatapathError {
+    /// Whether the program was not attached because the interface has a shared tc block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_shared_block(&self) -> bool {
+        matches!(self, Self::Refused { source, .. } if source.is::<SharedBlock>())
+    }
+}
+
 /// Converts an error into "cannot list the pins in `bpffs`".
 pub(crate) fn cannot_list(bpffs: &Path) -> impl FnOnce(io::Error) -> DatapathError {
     cannot(format!("list the pins in {}", bpffs.display()))

@@ -12,7 +12,7 @@ use std::{
 use aya::{
     Ebpf, EbpfLoader,
     maps::{MapData, MapError},
-    programs::{Program, ProgramError, SchedClassifier, Xdp},
+    programs::{Program, ProgramError, SchedClassifier, TcAttachType, Xdp},
 };
 use neighsteer_common::{
     NodeAddresses, Policy, Validate,
@@ -60,6 +60,17 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
             let program: &mut Xdp = program(&mut ebpf, abi::XDP_INGRESS)?;
             load_with_retries(hook, || program.load())
         }
+    }
+}
+
+/// Asks the kernel whether it has TCX, which vendors backport. Returns `None` if the kernel does not
+/// tell, as without the capability `NET_ADMIN`.
+#[doc(hidden)]
+#[must_use]
+pub fn has_tcx() -> Option<bool> {
+    match SchedClassifier::query_tcx("lo", TcAttachType::Ingress) {
+        Ok(_) => Some(true),
+        Err(error) => (errno_of(&error) == Some(Errno::EINVAL)).then_some(false),
     }
 }
 

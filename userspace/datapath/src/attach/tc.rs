@@ -17,7 +17,7 @@ use nix::errno::Errno;
 
 use super::{PendingAttachment, earlier::EarlierAttachment, warning::Warning};
 use crate::{
-    error::{DatapathError, cannot, errno_of},
+    error::{DatapathError, SharedBlock, cannot, errno_of},
     hook::{Hook, Mode},
     links::OpenLink,
     load,
@@ -171,6 +171,9 @@ impl PendingAttachment<'_> {
                     let reason =
                         "hw-offload is on, and ovs-vswitchd has not added its ingress qdisc yet";
                     return Err(cannot(format!("attach to {interface}"))(reason));
+                }
+                if filter::has_shared_block(interface) {
+                    return Err(cannot(format!("attach to {interface}"))(SharedBlock));
                 }
             } else if let Err(error) = qdisc_add_clsact(interface)
                 && errno_of(&error) != Some(Errno::EEXIST)

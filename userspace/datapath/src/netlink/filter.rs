@@ -43,6 +43,8 @@ const CLSACT_EGRESS: u32 = 0xffff_fff3;
 const KIND: u16 = 1;
 /// `TCA_OPTIONS`.
 const OPTIONS: u16 = 2;
+/// `TCA_INGRESS_BLOCK`.
+const INGRESS_BLOCK: u16 = 13;
 /// `TCA_BPF_NAME`.
 const BPF_NAME: u16 = 7;
 /// `TCA_BPF_ID`.
@@ -87,19 +89,34 @@ pub(crate) fn program_id(
 
 /// Returns the type of the ingress qdisc (`ingress` or `clsact`), if there is one.
 pub(crate) fn qdisc_kind(interface_index: u32) -> io::Result<Option<String>> {
+    qdisc_attribute(interface_index, KIND, read_text)
+}
+
+/// Whether an interface's ingress qdisc is known to share its filters with other interfaces.
+#[must_use]
+pub fn has_shared_block(interface: &str) -> bool {
+    if_nametoindex(interface)
+        .is_ok_and(|index| matches!(qdisc_attribute(index, INGRESS_BLOCK, |_| ()), Ok(Some(()))))
+}
+
+fn qdisc_attribute<T>(
+    interface_index: u32,
+    kind: u16,
+    parse: fn(&[u8]) -> T,
+) -> io::Result<Option<T>> {
     let request = Request::new(GET_QDISC)
         .dump()
         .header(&[&[0; TC_HEADER_LEN]]);
-    let kind = |body: &Vec<u8>| {
+    let value = |body: &Vec<u8>| {
         let index = read_u32(body.get(INDEX_OFFSET..)?)?;
         let parent = read_u32(body.get(PARENT_OFFSET..)?)?;
         if index != interface_index || parent != INGRESS {
             return None;
         }
-        attribute(body.get(TC_HEADER_LEN..)?, KIND).map(read_text)
+        attribute(body.get(TC_HEADER_LEN..)?, kind).map(parse)
     };
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    Ok(bodies.iter().find_map(kind))
+    Ok(bodies.iter().find_map(value))
 }
 
 /// Whether an interface is known to have our filter in a clsact qdisc.

@@ -18,7 +18,7 @@ mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
 #[doc(hidden)]
-pub use filter::is_in_clsact;
+pub use filter::{has_shared_block, is_in_clsact};
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};
 #[doc(hidden)]

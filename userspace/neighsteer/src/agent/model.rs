@@ -79,6 +79,8 @@ pub struct Model {
     /// Whether no flows are planned from this model, so that it can keep a bridge whose settings
     /// name the wrong port for the host.
     pub(crate) only_observes: bool,
+    /// The interfaces on which a shared tc block has kept the eBPF program from attaching.
+    pub(crate) shared_blocks: BTreeSet<String>,
     /// The most recent source for each bridge. This lets a group keep its source if it disappears
     /// briefly, for example while the switch restarts.
     pub incumbents: Incumbents,
@@ -167,13 +169,14 @@ impl Model {
 
     /// Recomputes the topology from the rows. Returns whether it has changed.
     pub fn rebuild(&mut self) -> bool {
-        let (topology, host_queries) = topology::build_with_answers(
+        let (mut topology, host_queries) = topology::build_with_answers(
             &self.rows,
             &self.incumbents,
             self.dpu.as_ref(),
             &self.host_answers,
             self.only_observes,
         );
+        topology.exclude_shared_blocks(&self.rows, &self.shared_blocks);
         self.host_queries = host_queries;
         let changed = topology != self.topology;
         let bridges: BTreeSet<_> = self

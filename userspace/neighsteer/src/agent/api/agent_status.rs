@@ -386,10 +386,14 @@ impl GroupStatus {
         self.mac_trouble.as_deref()
     }
 
-    /// Returns `true` if the uplink uses DPDK. The JSON only exposes this through the `not_counted`
-    /// message.
-    pub(crate) fn is_dpdk(&self) -> bool {
-        self.not_counted.as_deref() == Some(crate::topology::UplinkPath::DPDK)
+    /// Returns `true` if the uplink cannot have a program, which is no fault. The JSON only exposes
+    /// this through the `not_counted` reason.
+    pub(crate) fn cannot_be_counted(&self) -> bool {
+        use crate::topology::UplinkPath;
+        matches!(
+            self.not_counted.as_deref(),
+            Some(UplinkPath::DPDK | UplinkPath::SHARED_BLOCK)
+        )
     }
 
     /// Builds the status for `group`. `no_drop` is the reason, if any, that invalid frames can't be

@@ -7,6 +7,7 @@ use super::{Driver, GroupSummaries, GroupSummary, nodes, suspension::SuspendedBr
 use crate::{
     agent::{
         config::Config,
+        dpu::representors,
         model::{Desired, Model},
         state::StateFile,
         steering::Statuses,
@@ -31,6 +32,19 @@ impl Driver {
             tracing::warn!(%error, "cannot save the source routers to the state file; different ones may be chosen after a restart");
         }
         self.reconcile();
+    }
+
+    /// Goes on without the eBPF program on uplinks that turned out to have a shared tc block.
+    pub(super) fn exclude_shared_blocks(&mut self) {
+        if self.attachments.shared_blocks.is_empty() {
+            return;
+        }
+        self.model
+            .shared_blocks
+            .append(&mut self.attachments.shared_blocks);
+        if representors::rebuild(&mut self.model, self.dpu_host.as_mut()) {
+            self.on_groups_changed();
+        }
     }
 
     /// Logs the groups that have appeared, changed or disappeared since the last call.

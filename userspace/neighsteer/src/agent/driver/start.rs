@@ -300,6 +300,7 @@ pub(crate) async fn run_with(
     }
     driver.update_datapath_conditions();
     driver.on_groups_changed();
+    driver.exclude_shared_blocks();
     // If the signal arrived during startup, its future has completed and must not be polled again.
     let shutdown = async {
         if !is_stopping {

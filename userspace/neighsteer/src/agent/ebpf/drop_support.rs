@@ -7,7 +7,7 @@ pub use crate::released::drop_support::*;
 use crate::{
     agent::{config::Config, model::Model},
     datapath::Hook,
-    topology::BridgeGroup,
+    topology::{BridgeGroup, UplinkPath},
 };
 
 /// Explains why invalid frames still reach a group's bridge despite `--validate drop`. Returns
@@ -20,6 +20,15 @@ pub(crate) fn why_cannot_drop(group: &BridgeGroup, config: &Config) -> Option<&'
         );
     }
     let drops_in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
+    let not_counted = group
+        .uplink_path
+        .as_ref()
+        .and_then(|path| path.not_counted.as_deref());
+    if drops_in_tc && not_counted == Some(UplinkPath::SHARED_BLOCK) {
+        return Some(
+            "without TCX, no tc program can drop frames in a shared block; use --validate count",
+        );
+    }
     let is_netdev = !group.has_kernel_datapath();
     if drops_in_tc && is_netdev {
         Some(

@@ -24,6 +24,7 @@ mod local_routers;
 mod mac_mismatch;
 mod on_link;
 mod pod_ports;
+mod shared_blocks;
 mod skip;
 #[cfg(test)]
 pub(crate) mod tests;

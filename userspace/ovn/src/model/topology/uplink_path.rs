@@ -64,6 +64,12 @@ impl UplinkPath {
     #[doc(hidden)]
     pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
 
+    /// The `not_counted` reason for a shared tc block, which is no fault either. `status` matches on
+    /// this string too.
+    #[doc(hidden)]
+    pub const SHARED_BLOCK: &str =
+        "hw-offload gives the uplink a shared tc block, and the kernel has no TCX";
+
     /// Creates a path from a port and its interfaces.
     pub(super) fn from_port(port: &Port, interfaces: &[&Interface]) -> Self {
         let members = interfaces.iter().take(MAX_MEMBERS);

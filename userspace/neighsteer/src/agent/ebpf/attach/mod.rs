@@ -112,6 +112,8 @@ pub struct Attachments {
     /// Interfaces that have lost their program. An interface's pins are removed once it no longer
     /// needs a program.
     lost: BTreeSet<String>,
+    /// Interfaces found to have a shared tc block, until the driver takes them.
+    pub(crate) shared_blocks: BTreeSet<String>,
     is_survey_due: bool,
     /// The running job. Limited to one because each attach attempt briefly needs about 10 MB for
     /// kernel BTF.
@@ -139,6 +141,7 @@ impl Attachments {
             waiting: BTreeSet::new(),
             renames: Vec::new(),
             lost: BTreeSet::new(),
+            shared_blocks: BTreeSet::new(),
             is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]
@@ -397,6 +400,9 @@ impl Attachments {
                 }
             }
             Err(error) => {
+                if error.is_shared_block() {
+                    self.shared_blocks.insert(interface.clone());
+                }
                 let message = format_error_chain(&error);
                 let previous = self.attempts.get(&interface);
                 let previous_error = previous.and_then(|previous| previous.result.as_ref().err());

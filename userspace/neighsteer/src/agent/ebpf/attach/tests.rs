@@ -20,6 +20,7 @@ fn attachments(interface: &str) -> Attachments {
         bonds: Vec::new(),
         attempted_bond: Vec::new(),
         has_hardware_offload: false,
+        shared_blocks: BTreeSet::new(),
         has_tc_offload: false,
         attempts: BTreeMap::new(),
         waiting: BTreeSet::new(),

@@ -12,7 +12,7 @@ use crate::{
     },
     audit,
     cli::{client::node_checks::read_live_bridge_state, commands::plural::count},
-    datapath::{Hook, netlink},
+    datapath::{Hook, load, netlink},
     diagnosis::incidents::BlindSpot,
     openflow::{Cookie, InstalledFlow, Switch},
     plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
@@ -38,7 +38,19 @@ pub(super) async fn check(
     agent: Option<&AgentStatus>,
     expected: ExpectedSteering,
 ) {
-    let topology = model.topology();
+    let hook = config.map_or(Some(Hook::Tc), |config| config.hook);
+    let mut topology = model.topology().clone();
+    if hook == Some(Hook::Tc) && load::has_tcx() == Some(false) {
+        let shared = topology
+            .groups
+            .iter()
+            .flat_map(BridgeGroup::counted_interfaces)
+            .filter(|name| netlink::has_shared_block(name))
+            .map(ToString::to_string)
+            .collect();
+        topology.exclude_shared_blocks(model.rows(), &shared);
+    }
+    let topology = &topology;
     check_skipped_bridges(report, model);
     if topology.groups.is_empty() && !report.has_errors() {
         let found = "no gateway routers of this node share a bridge";
@@ -70,7 +82,6 @@ pub(super) async fn check(
             };
             report.error(check, reason, advice);
         }
-        let hook = config.map_or(Some(Hook::Tc), |config| config.hook);
         let no_evidence = why_no_evidence(topology, group, hook);
         // A running agent reports this problem itself.
         if let Some(reason) = no_evidence
@@ -221,7 +232,7 @@ fn check_uplink_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath
     }
     if let Some(reason) = &path.not_counted {
         let found = format!("its frames are not counted: {reason}");
-        if group.is_dpdk() {
+        if group.is_dpdk() || reason == UplinkPath::SHARED_BLOCK {
             return report.ok(check, found);
         }
         let advice =

@@ -10,13 +10,11 @@ use crate::{
     datapath::{DatapathError, Hook, bpffs, load},
 };
 
-/// The first Linux version with TCX. Older kernels attach tc programs through a clsact qdisc.
-const FIRST_WITH_TCX: (u32, u32) = (6, 6);
 /// The oldest Linux version that the tests run on.
 const OLDEST_TESTED: (u32, u32) = (6, 1);
 
 pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
-    check_release(report, &load::kernel_release());
+    check_release(report, &load::kernel_release(), load::has_tcx());
     match datapath {
         HookArg::Tc => check_program(report, Hook::Tc),
         HookArg::Xdp => check_program(report, Hook::Xdp),
@@ -63,22 +61,15 @@ fn check_program(report: &mut Report, hook: Hook) {
     report.error("datapath", format_error_chain(&error), advice);
 }
 
-pub(super) fn check_release(report: &mut Report, release: &str) {
-    match load::kernel_version(release) {
-        Some(version) if version >= FIRST_WITH_TCX => {
-            report.ok("kernel", format!("{release}: TCX"))
-        }
-        Some(version) if version >= OLDEST_TESTED => {
-            report.ok("kernel", format!("{release}: clsact instead of TCX"));
-        }
-        Some(_) => report.ok(
-            "kernel",
-            format!("{release}: clsact instead of TCX; older than any tested kernel"),
-        ),
-        None => report.warn(
-            "kernel",
-            format!("cannot parse the kernel release {release:?}"),
-            "no action is needed; TCX support is detected when the program is attached",
-        ),
-    }
+pub(super) fn check_release(report: &mut Report, release: &str, has_tcx: Option<bool>) {
+    let hook = match has_tcx {
+        Some(true) => "TCX",
+        Some(false) => "clsact instead of TCX",
+        None => "cannot test for TCX without the agent's privileges",
+    };
+    let age = match load::kernel_version(release) {
+        Some(version) if version < OLDEST_TESTED => "; older than any tested kernel",
+        _ => "",
+    };
+    report.ok("kernel", format!("{release}: {hook}{age}"));
 }

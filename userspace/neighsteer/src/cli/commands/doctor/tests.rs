@@ -146,19 +146,14 @@ fn steering_verdict_depends_on_flow_owner() {
 }
 
 #[test]
-fn tcx_support_is_detected_from_kernel_release() {
-    for (release, found) in [
-        ("6.1.0-18-amd64", "6.1.0-18-amd64: clsact instead of TCX"),
-        (
-            "5.14.0",
-            "5.14.0: clsact instead of TCX; older than any tested kernel",
-        ),
-        ("6.12.9", "6.12.9: TCX"),
-        ("6.6-rc1", "6.6-rc1: TCX"),
-        ("", "cannot parse the kernel release \"\""),
+fn tcx_support_does_not_follow_from_kernel_release() {
+    for (release, has_tcx, found) in [
+        ("6.1.0", false, "6.1.0: clsact instead of TCX"),
+        ("5.14.0", true, "5.14.0: TCX; older than any tested kernel"),
+        ("6.12.9", true, "6.12.9: TCX"),
     ] {
         let mut report = Report::default();
-        kernel::check_release(&mut report, release);
+        kernel::check_release(&mut report, release, Some(has_tcx));
         assert_eq!(report.checks[0].found, found);
     }
 }

@@ -84,7 +84,7 @@ pub(super) fn lines(
             lines.push(format!("healing {bridge}: {healing}"));
         }
         if let Some(reason) = &group.not_counted
-            && group.is_dpdk()
+            && group.cannot_be_counted()
         {
             lines.push(format!(
                 "note: frames of {bridge} are not counted: {reason}"
@@ -167,7 +167,7 @@ fn warning_lines(status: &AgentStatus) -> Vec<String> {
     }
     for group in &status.groups {
         if let Some(reason) = &group.not_counted
-            && !group.is_dpdk()
+            && !group.cannot_be_counted()
         {
             lines.push(format!(
                 "warning: frames of {} are not counted: {reason}",
