@@ -1,7 +1,10 @@
 //! Tests that healing repairs stale MACs on the kernel datapath when the uplink is a Linux bond.
 
 use neighsteer_tests::{
-    failovers::assert_misleading_failovers_heal,
+    failovers::{
+        assert_misleading_failovers_heal,
+        two_macs::{Role, TwoMacs, assert_outages_within_limits},
+    },
     healing::{heal_each_fault, healing_agent},
     lab::{FlowSet, Lab, Network},
     rig::Rig,
@@ -29,6 +32,19 @@ fn stale_macs_are_healed_behind_bond() {
         "--steer"
     };
     let _agent = healing_agent(&rig, &[flag]);
+    assert_former_holders_get_no_traffic(&rig);
     heal_each_fault(&rig);
     assert_misleading_failovers_heal(&rig, Network(1));
+}
+
+/// A former gateway and a VIP's former holder answer ARP and NDP, and serve nothing.
+fn assert_former_holders_get_no_traffic(rig: &Rig) {
+    let mut gateway = TwoMacs::start(rig, 20, Role::Gateway);
+    let mut vip = TwoMacs::start(rig, 21, Role::Vips(1));
+    vip.warm_up();
+    vip.move_silently();
+    gateway.fail_over_missed_by(&[Network(1)]);
+    vip.warm_up();
+    vip.bring_former_holder_back();
+    assert_outages_within_limits(rig, &[gateway, vip]);
 }
