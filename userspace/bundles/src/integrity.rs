@@ -1,21 +1,27 @@
 //! Finds the damaged files of a bundle: by their checksums, or in a bundle up to 0.5.0 by what an
-//! intact recording must contain.
+//! intact recording must contain. Rows that a faulty node can lack are never damage.
 
 use std::collections::BTreeMap;
 
 use neighsteer_contract::manifest::Manifest;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::de::IgnoredAny;
 
 use crate::{
     checksum::{Checksum, Checksums},
     format::MANIFEST,
     limits::MAX_ENTRIES,
-    lost_rows::{BINDINGS, RowFiles, STATIC_BINDINGS},
+    row_file::{METERS, ROUTING, RowFile},
 };
 
 /// What to do about a file whose content has changed.
 pub const DAMAGE_ADVICE: &str = "if a tool has rewritten it, for example to hide addresses, run \
     this command on the original; otherwise copy it again";
+
+/// What to say of a bundle up to 0.5.0.
+pub const NO_CHECKSUMS: &str =
+    "the bundle has no checksums, so a file that has lost lines can go unnoticed";
+
+const EMPTY: &str = "it is empty";
 
 /// A file that is not as it was recorded.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -26,19 +32,6 @@ pub struct Damage {
     reason: String,
 }
 
-/// The fields of the agent's status that show which bridges had flows.
-#[derive(Default, Deserialize)]
-struct Status {
-    groups: Vec<Group>,
-    incidents: Vec<IgnoredAny>,
-    settled: bool,
-}
-
-#[derive(Deserialize)]
-struct Group {
-    bridge: String,
-}
-
 /// Takes the files of one bundle in any order, and keeps only a summary of each.
 #[derive(Default)]
 pub struct Integrity {
@@ -46,8 +39,7 @@ pub struct Integrity {
     found: BTreeMap<String, Checksum>,
     /// Why a file cannot be intact, whatever the others contain.
     malformed: BTreeMap<String, String>,
-    rows: RowFiles,
-    status: Status,
+    has_routers: bool,
 }
 
 impl Integrity {
@@ -65,7 +57,7 @@ impl Integrity {
         }
     }
 
-    /// Whether the manifest lists checksums, which prove damage instead of suggesting it.
+    /// Whether the manifest lists checksums.
     #[must_use]
     pub const fn has_checksums(&self) -> bool {
         self.recorded.is_some()
@@ -73,29 +65,30 @@ impl Integrity {
 
     fn parse(&mut self, name: &str, content: &[u8]) -> Result<(), &'static str> {
         match name {
-            "agent/status.json" => {
-                self.status = serde_json::from_slice(content).unwrap_or_default()
-            }
-            "agent/neighbors.json" => self.rows.add_neighbours(content),
-            "agent/metrics.txt" | "switch/dpif.txt" if content.is_empty() => {
-                return Err("it is empty");
-            }
+            "agent/metrics.txt" | "switch/dpif.txt" if content.is_empty() => return Err(EMPTY),
             // The state file is copied as it is, and may have been damaged on the node.
             "state.json" => return Ok(()),
             _ => {}
         }
         match name.rsplit('.').next() {
-            Some("json" | "fdb") if content.is_empty() => Err("it is empty"),
+            Some("json" | "fdb") if content.is_empty() => Err(EMPTY),
             Some("json") if serde_json::from_slice::<IgnoredAny>(content).is_err() => {
                 Err("it is not valid JSON")
             }
             Some("flows" | "fdb") if content.last().is_some_and(|last| *last != b'\n') => {
                 Err("it ends within a line")
             }
-            Some("jsonl") => self
-                .rows
-                .add(name, content)
-                .map_err(|_| "it has an invalid row"),
+            Some("jsonl") => {
+                let rows = RowFile::parse(content).map_err(|_| "it has an invalid row")?;
+                self.has_routers |= rows.has_routers();
+                if !rows.contradicts_itself(name) {
+                    Ok(())
+                } else if content.is_empty() {
+                    Err(EMPTY)
+                } else {
+                    Err("it lacks rows that its other rows need")
+                }
+            }
             _ => Ok(()),
         }
     }
@@ -103,14 +96,7 @@ impl Integrity {
     /// Returns the damaged files among those that `manifest` lists.
     #[must_use]
     pub fn damage(self, manifest: &Manifest) -> Vec<Damage> {
-        // Bindings that did not fit into the bundle would look lost.
-        let can_judge = |part: &&String| match part.as_str() {
-            _ if self.has_checksums() => true,
-            BINDINGS => manifest.bindings_left_out.is_empty(),
-            STATIC_BINDINGS => manifest.static_bindings_left_out.is_empty(),
-            _ => true,
-        };
-        let damage = manifest.parts.keys().filter(can_judge).filter_map(|part| {
+        let damage = manifest.parts.keys().filter_map(|part| {
             Some(Damage {
                 reason: self.fault(part)?,
                 part: part.clone(),
@@ -127,20 +113,10 @@ impl Integrity {
                 None => Some("the manifest has no checksum for it".to_owned()),
             };
         }
-        // A bridge can lose all its flows, but its agent then reports that.
-        let Status {
-            groups,
-            incidents,
-            settled,
-        } = &self.status;
-        let is_dump_of = |group: &Group| part == format!("switch/{}.flows", group.bridge);
-        let had_flows = *settled && incidents.is_empty() && groups.iter().any(is_dump_of);
-        if had_flows && *found == Checksum::of(&[]) {
-            return Some("it is empty".to_owned());
+        // These files list every router, so they are empty only on a node that has none.
+        if self.has_routers && [METERS, ROUTING].contains(&part) && *found == Checksum::of(&[]) {
+            return Some(EMPTY.to_owned());
         }
-        self.malformed
-            .get(part)
-            .cloned()
-            .or_else(|| self.rows.loss(part))
+        self.malformed.get(part).cloned()
     }
 }

@@ -15,12 +15,12 @@ mod format;
 mod input;
 mod integrity;
 mod limits;
-mod lost_rows;
 mod place;
 mod plain_files;
 mod read;
 #[cfg(not(without_released))]
 mod released;
+mod row_file;
 mod search;
 mod streams;
 #[cfg(test)]
@@ -34,7 +34,7 @@ pub use self::{
     error::Error,
     format::{FORMAT, MANIFEST},
     input::Input,
-    integrity::{DAMAGE_ADVICE, Damage, Integrity},
+    integrity::{DAMAGE_ADVICE, Damage, Integrity, NO_CHECKSUMS},
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
     plain_files::PlainFiles,
     read::Files,

@@ -1,4 +1,4 @@
-//! Tests that no command gives an all-clear for a bundle whose files have changed.
+//! Tests that intact bundles open, and that no command gives an all-clear for a damaged one.
 
 use std::{fs, path::PathBuf};
 
@@ -10,9 +10,13 @@ use super::{PluginOutput, Workdir, binary};
 
 /// Unpacks a bundle without checksums into the folder `node`, and returns the bundle's path.
 fn unpack(workdir: &Workdir) -> PathBuf {
+    unpack_recording(workdir, "format-1")
+}
+
+fn unpack_recording(workdir: &Workdir, name: &str) -> PathBuf {
     let dir = workdir.dir.path().join("node");
-    let tarball = include_bytes!("../../bundles/format-1.tar.gz");
-    tar::Archive::new(GzDecoder::new(&tarball[..]))
+    let tarball = format!("{}/tests/bundles/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    tar::Archive::new(GzDecoder::new(fs::File::open(tarball).unwrap()))
         .unpack(&dir)
         .unwrap();
     fs::read_dir(dir).unwrap().next().unwrap().unwrap().path()
@@ -37,20 +41,13 @@ fn neighsteer(workdir: &Workdir, command: &str) -> PluginOutput {
 fn older_bundle_with_an_empty_or_shortened_file_is_not_judged() {
     let workdir = Workdir::new();
     let bundle = unpack(&workdir);
-    // Each file comes with a command that reads it.
-    for (table, command) in [
-        ("northbound", "bindings"),
-        ("southbound", "bindings"),
-        ("open-vswitch", "bindings"),
-        ("routing", "bindings"),
-        ("mac-bindings", "bindings"),
-        ("static-mac-bindings", "why default 172.18.0.1"),
-    ] {
+    let command = "bindings";
+    for table in ["northbound", "open-vswitch", "routing"] {
         neighsteer(&workdir, command).expect(EXIT_OK, &[]);
         let part = format!("rows/{table}.jsonl");
         let intact = fs::read_to_string(bundle.join(&part)).unwrap();
         let lines: Vec<_> = intact.split_inclusive('\n').collect();
-        for kept in [0, lines.len() / 3, lines.len() / 2] {
+        for kept in [0, lines.len() * 2 / 3] {
             fs::write(bundle.join(&part), lines[..kept].concat()).unwrap();
             let expected = format!("{part} is damaged");
             workdir.check_from("node").expect(EXIT_ERROR, &[&expected]);
@@ -83,20 +80,76 @@ fn older_bundle_with_an_empty_or_shortened_file_is_not_judged() {
 }
 
 #[test]
-fn network_deleted_while_recording_is_no_damage() {
+fn rows_and_flows_that_a_faulty_node_can_lack_are_no_damage() {
     let workdir = Workdir::new();
-    let bundle = unpack(&workdir);
-    for part in ["rows/static-mac-bindings.jsonl", "rows/mac-bindings.jsonl"] {
-        let rows = fs::read_to_string(bundle.join(part)).unwrap();
-        let kept: String = rows
-            .split_inclusive('\n')
-            .filter(|row| !row.contains("tenant.2"))
-            .collect();
+    let bundle = unpack_recording(&workdir, "0.5.0-needs-steering");
+    let every_line = "";
+    for (part, lost) in [
+        ("rows/static-mac-bindings.jsonl", "tenant.2"),
+        ("rows/static-mac-bindings.jsonl", every_line),
+        ("rows/mac-bindings.jsonl", every_line),
+        ("rows/southbound.jsonl", "etor-"),
+        ("rows/southbound.jsonl", every_line),
+        ("rows/meters.jsonl", r#""table":"Meter"#),
+        ("switch/br-ex.flows", every_line),
+    ] {
+        let intact = fs::read_to_string(bundle.join(part)).unwrap();
+        let lines = intact.split_inclusive('\n');
+        let kept: String = lines.filter(|line| !line.contains(lost)).collect();
+        assert!(kept.len() < intact.len(), "{part}");
         fs::write(bundle.join(part), kept).unwrap();
+        for output in [workdir.check_from("node"), neighsteer(&workdir, "topology")] {
+            let text = output.stdout + &output.stderr;
+            assert!(text.contains("has no checksums"), "{part}: {text}");
+            assert!(!text.contains("damaged"), "{part}: {text}");
+        }
+        fs::write(bundle.join(part), intact).unwrap();
     }
-    // Only the static bindings are in question here, so the agent counts no rows.
-    fs::write(bundle.join("agent/neighbors.json"), "[]").unwrap();
-    workdir.check_from("node").expect(EXIT_OK, &[]);
+}
+
+#[test]
+fn bundle_of_0_5_0_without_meters_or_with_half_its_northbound_rows_is_not_judged() {
+    for (part, kept) in [("rows/meters.jsonl", 0), ("rows/northbound.jsonl", 205)] {
+        let workdir = Workdir::new();
+        let file = unpack_recording(&workdir, "0.5.0-needs-steering").join(part);
+        let rows = fs::read_to_string(&file).unwrap();
+        let rows: String = rows.split_inclusive('\n').take(kept).collect();
+        fs::write(file, rows).unwrap();
+        let expected = format!("{part} is damaged");
+        workdir.check_from("node").expect(EXIT_ERROR, &[&expected]);
+        neighsteer(&workdir, "audit").expect(EXIT_ERROR, &[&expected]);
+    }
+}
+
+#[test]
+fn bundles_of_releases_open_with_their_findings() {
+    for (name, command, code, finding) in [
+        ("format-1", "incidents", EXIT_FAULT, "address-disputed"),
+        (
+            "0.5.0-masquerade-binding-missing",
+            "why default 172.18.0.1",
+            EXIT_OK,
+            "172.18.0.1",
+        ),
+        ("0.5.0-needs-steering", "audit", EXIT_OK, "needs steering"),
+        ("0.6.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.6.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
+    ] {
+        let workdir = Workdir::new();
+        let manifest = unpack_recording(&workdir, name).join("manifest.json");
+        let has_checksums = fs::read_to_string(manifest).unwrap().contains("checksums");
+        let found = neighsteer(&workdir, command).expect(code, &[finding]);
+        for output in [found, workdir.check_from("node")] {
+            let text = output.stdout + &output.stderr;
+            assert_ne!(output.code, Some(EXIT_ERROR), "{name}: {text}");
+            assert!(!text.contains("damaged"), "{name}: {text}");
+            assert_ne!(
+                text.contains("no checksums"),
+                has_checksums,
+                "{name}: {text}"
+            );
+        }
+    }
 }
 
 #[test]

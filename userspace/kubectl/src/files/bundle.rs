@@ -10,7 +10,9 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use neighsteer_bundles::{FORMAT, Integrity, MANIFEST, MAX_ENTRIES, MAX_UNPACKED_BYTES};
+use neighsteer_bundles::{
+    FORMAT, Integrity, MANIFEST, MAX_ENTRIES, MAX_UNPACKED_BYTES, NO_CHECKSUMS,
+};
 use neighsteer_contract::{manifest::Manifest, need::Need};
 use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
@@ -182,12 +184,9 @@ impl Parts {
         path: &Path,
         names: &mut Interner,
     ) -> anyhow::Result<(String, Node)> {
+        let has_checksums = self.integrity.has_checksums();
         // Releases up to 0.5.0 judge a bundle that lacks parts which the verdict does not need.
-        let is_required = if self.integrity.has_checksums() {
-            is_part
-        } else {
-            is_needed
-        };
+        let is_required = if has_checksums { is_part } else { is_needed };
         let is_intact = self.has_listed_parts(is_required) && !self.is_damaged;
         let damaged = "it is a damaged or incomplete bundle; copy it again";
         let manifest = self.manifest.context(damaged)?;
@@ -262,6 +261,9 @@ impl Parts {
         };
         if !self.part_names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {
             node.add_note("its bundle lacks MAC bindings, so some routers were not compared");
+        }
+        if !has_checksums {
+            node.add_note(NO_CHECKSUMS);
         }
         node.add_note("to count the resubmits, run `neighsteer audit --from` on its bundle");
         Ok((manifest.node, node))

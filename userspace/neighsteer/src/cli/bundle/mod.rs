@@ -19,6 +19,7 @@ use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use neighsteer_bundles::{
     BundleInfo, Checksums, Damage, FORMAT, Files, Input, Integrity, MANIFEST, MAX_UNPACKED_BYTES,
+    NO_CHECKSUMS,
 };
 use neighsteer_contract::manifest::Manifest;
 use serde::{
@@ -40,7 +41,7 @@ pub(crate) struct Bundle {
     files: Files,
     /// The traces part, parsed on first use.
     traces: OnceLock<parts::Traces>,
-    /// The parts that look damaged, in a bundle without checksums.
+    /// The damaged parts of a bundle without checksums.
     damage: Vec<Damage>,
 }
 
@@ -172,9 +173,12 @@ impl Bundle {
             }
         }
         let has_checksums = integrity.has_checksums();
+        if !has_checksums {
+            print_to_stderr(&format!("note: {NO_CHECKSUMS}"));
+        }
         let damage = integrity.damage(&manifest);
         for damage in &damage {
-            // Without checksums the damage is only inferred, so the other parts stay readable.
+            // Releases up to 0.5.0 read the other parts of their bundles, so these stay readable.
             ensure!(!has_checksums, "{damage}");
             print_to_stderr(&format!("warning: {damage}"));
         }
@@ -201,7 +205,7 @@ impl Bundle {
             .unwrap_or(&self.manifest.at_ms)
     }
 
-    /// Fails if one of the parts that `is_needed` selects looks damaged.
+    /// Fails if one of the parts that `is_needed` selects is damaged.
     fn ensure_intact(&self, is_needed: impl Fn(&str) -> bool) -> anyhow::Result<()> {
         match self.damage.iter().find(|damage| is_needed(&damage.part)) {
             Some(damage) => bail!("this command needs {}, which is damaged", damage.part),
