@@ -1,5 +1,5 @@
 //! Tests that the current Helm chart still accepts the values that earlier releases accepted,
-//! and that it reads switches and settings as the agent does.
+//! and that it reads switches as the agent does.
 
 use std::{
     collections::BTreeMap,
@@ -211,7 +211,7 @@ fn unreadable_switch_is_off() {
         return;
     };
     assert!(off.contains("heal = false") && !off.contains("flood = true"));
-    for word in ["flase", "''", "{enabled: false}"] {
+    for word in ["flase", "{enabled: false}"] {
         assert_eq!(objects(values, word).unwrap(), off, "{word}");
     }
 }
@@ -275,12 +275,6 @@ fn helm_names_the_value_that_it_refuses() {
     for (shared, expected) in [
         ("remove: flase", "neither true nor false"),
         ("settings: {heal: flase}", "neither true nor false"),
-        ("settings: {mirror-grace: 0}", "from 1 to 3600 seconds"),
-        ("settings: {tag: 0, datapath: xdp}", "needs datapath=tc"),
-        ("settings: {host-interface: eth0}", "neighsteer-dpu-host"),
-        ("settings: {ovn-sb: 'ssl:db:6642'}", "private-key"),
-        ("metricsAddress: localhost", "metricsAddress"),
-        ("metricsFrom: [10.0.0.0/33]", "a subnet"),
     ] {
         let Some(output) = template(&format!("global: {{neighsteer: {{{shared}}}}}"), &[]) else {
             return;
@@ -293,52 +287,39 @@ fn helm_names_the_value_that_it_refuses() {
     }
 }
 
-/// Helm and the agent both list all faults, so one run of each tries a value for every setting.
 #[test]
-fn helm_and_the_agent_refuse_the_same_settings() {
-    let schema = schema("values.schema.json");
-    let schema = &schema["definitions"]["settings"];
-    let names: Vec<_> = schema["propertyNames"]["enum"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|name| name.as_str().unwrap())
-        // The schema would stop Helm at the settings that it describes.
-        .filter(|name| schema["properties"].get(name).is_none() && *name != "mirror-neighbors")
+fn helm_leaves_the_values_of_settings_to_the_agent() {
+    let values = "global: {neighsteer: {settings: {mirror-grace: @}}}";
+    if let Some(objects) = objects(values, "soon") {
+        assert!(objects.contains(r#"mirror-grace = "soon""#), "{objects}");
+    }
+}
+
+#[test]
+fn empty_value_is_not_set() {
+    let gates = "global: {neighsteer: {settings:
+                 {enable-network-segmentation: true, disable-udn-arp-ndp-flood: true}}}";
+    let paths = "steer heal enabled rbac.create serviceAccount.create serviceAccount.automount
+        priorityClass.create dpuCluster.enabled networkPolicy.enabled
+        securityContext.privileged securityContext.allowPrivilegeEscalation
+        securityContext.runAsNonRoot securityContext.readOnlyRootFilesystem
+        podSecurityContext.runAsNonRoot monitoring.enableServiceMonitor
+        monitoring.enablePrometheusRule monitoring.enableDashboard
+        tags.neighsteer-node tags.neighsteer-dpu tags.neighsteer-dpu-host
+        global.neighsteer.remove global.neighsteer.metricsAddress global.neighsteer.settings.heal
+        global.neighsteer.settings.nodes global.neighsteer.settings.scan-limit
+        neighsteer-node.maxUnavailable neighsteer-node.settings.mirror-grace
+        neighsteer-node.settings.disable-udn-arp-ndp-flood";
+    let flags: Vec<_> = paths
+        .split_whitespace()
+        .map(|path| format!("--set-string={path}="))
         .collect();
-    let samples = r#"[0, 1, 10, -1, 1.5, 300, 301, 3600, 3601, 60001, 86401, 1000000, 10000001,
-        4294967289, "0x10", "0xffffffff", "", "Off", "30s", "1500ms", "1.5m", "1 min, 30 secs", "2h",
-        "1d", "30S", "5s1m", "PT1M", "00:01:30", "10.0.0.256", "10.0.0.1,fd00::1", "fd00::/64",
-        "1::2::3", "unix:/a, tcp:[::1]:6641", "br-ex=a-long-name", [], [30], [1, 1],
-        "tcp:127.0.0.1:65535", "tcp:127.0.0.1:70000", "tcp:[1.2]:1", "unix:/a, tcp:[10.0.0.1]"]"#;
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let mut differences = Vec::new();
-    for sample in serde_json::from_str::<Vec<Value>>(samples).unwrap() {
-        let settings: Value = names.iter().map(|name| (*name, sample.clone())).collect();
-        let values = json!({ "global": { "neighsteer": { "settings": settings } } });
-        let Some(helm) = template(&values.to_string(), &[]) else {
+    let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+    for values in ["{}", gates] {
+        let Some(empty) = template(values, &flags) else {
             return;
         };
-        let lines: Vec<_> = names
-            .iter()
-            .map(|name| format!("{name} = {sample}"))
-            .collect();
-        fs::write(&file, lines.join("\n")).unwrap();
-        let agent = Command::new(neighsteer_tests::lab::binary().unwrap())
-            .args(["config", "show", "--config"])
-            .arg(file.path())
-            .output()
-            .unwrap();
-        let [helm, agent] = [helm, agent].map(|output| String::from_utf8(output.stderr).unwrap());
-        for name in &names {
-            let helm_refuses = helm.contains(&format!("setting {name}="));
-            let agent_refuses = [' ', '[']
-                .iter()
-                .any(|end| agent.contains(&format!("'--{name}{end}")));
-            if helm_refuses != agent_refuses {
-                differences.push(format!("{name} = {sample}: Helm refuses: {helm_refuses}"));
-            }
-        }
+        assert!(empty.status.success(), "{empty:?}");
+        assert_eq!(String::from_utf8(empty.stdout).ok(), objects(values, ""));
     }
-    assert!(differences.is_empty(), "{differences:#?}");
 }

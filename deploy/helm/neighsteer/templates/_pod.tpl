@@ -68,7 +68,6 @@
 {{- if and (get $settings "disable-udn-arp-ndp-flood") (not (get $settings "enable-network-segmentation")) }}
 {{- fail "the setting disable-udn-arp-ndp-flood needs enable-network-segmentation: set both, or steer=true" }}
 {{- end }}
-{{- include "neighsteer.checkSettings" (dict "top" .top "settings" $settings) }}
 {{- $settings | toToml | trim }}
 {{- end }}
 

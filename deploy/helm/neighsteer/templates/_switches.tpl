@@ -32,7 +32,15 @@
 {{- $parent = kindIs "map" (index $parent .) | ternary (index $parent .) dict }}
 {{- end }}
 {{- $given := index $parent $key }}
-{{- if not (has (kindOf $given) (list "bool" "invalid")) }}
+{{- /* An empty value is not set. Helm would take an empty tag for "on", so a tag gets its default here. */}}
+{{- $isEmpty := has (toJson $given | nospace) (list `""` "[]" "{}") }}
+{{- if and $isEmpty (hasPrefix "tags." $path) }}
+{{- $given = has $key (list "neighsteer" "neighsteer-node") | toString }}
+{{- $isEmpty = false }}
+{{- end }}
+{{- if $isEmpty }}
+{{- $_ := unset $parent $key }}
+{{- else if not (has (kindOf $given) (list "bool" "invalid")) }}
 {{- $word := include "neighsteer.boolean" $given }}
 {{- $_ := set $parent $key (eq $word "true") }}
 {{- if and (not $word) (has $path $defaulted) }}

@@ -30,13 +30,15 @@
 {{- $_ := set .Values.global "neighsteer" $shared }}
 {{- $settings := dict "nodes" "kubernetes" "node-bindings" "asked" }}
 {{- range $key, $default := dict "settings" $settings "metricsAddress" "0.0.0.0" "metricsPort" 9478 "localPort" 9477 }}
-{{- if kindIs "invalid" (index $shared $key) }}
+{{- if has (index $shared $key) (list nil "") }}
 {{- $_ := set $shared $key $default }}
 {{- end }}
 {{- end }}
+{{- include "neighsteer.resetEmptySettings" (list $shared.settings $settings) }}
 {{- range $agent := .Subcharts }}
+{{- include "neighsteer.resetEmptySettings" (list $agent.Values.settings dict) }}
 {{- range $key, $default := dict "updateStrategy" "RollingUpdate" "maxUnavailable" "5%" }}
-{{- if kindIs "invalid" (index $agent.Values $key) }}
+{{- if has (index $agent.Values $key) (list nil "") }}
 {{- $_ := set $agent.Values $key $default }}
 {{- end }}
 {{- end }}
@@ -44,6 +46,15 @@
 {{- /* A NetworkPolicy without `from` would allow all sources. */}}
 {{- $monitoring := dict "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" "monitoring")) }}
 {{- $_ := set .Values.networkPolicy "from" (.Values.networkPolicy.from | default (list $monitoring)) }}
+{{- end }}
+
+{{- /* An empty setting is not set, like an empty variable of the agent. Takes a list of the settings and their defaults. */}}
+{{- define "neighsteer.resetEmptySettings" }}
+{{- range $key, $value := first . }}
+{{- if eq (toString $value | trim) "" }}
+{{- $_ := merge (unset (first $) $key) (pick (last $) $key) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "neighsteer.dropConflicts" }}
