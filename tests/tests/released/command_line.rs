@@ -68,6 +68,39 @@ fn released_flags() -> Vec<ReleasedFlag> {
 }
 
 #[test]
+fn empty_variable_is_not_set() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "steer = true\nheal = true").unwrap();
+    let mut show = neighsteer(["config", "show", "--config"]);
+    let expected = show.arg(file.path()).output().unwrap();
+    for variable in released_flags()
+        .into_iter()
+        .filter_map(|flag| flag.variable)
+    {
+        show.env(variable, "");
+    }
+    assert!(expected.status.success(), "{expected:?}");
+    assert_eq!(show.output().unwrap(), expected);
+}
+
+#[test]
+fn lists_may_have_spaces_after_their_commas() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for settings in [
+        "node-address = '10.0.0.1, 10.0.0.2'",
+        "masquerade-subnet = '10.0.0.0/24, fd00::/64'",
+        "metrics = '127.0.0.1:9478'\nmetrics-from = '10.0.0.1/32, 10.0.0.2/32'",
+        "mode = 'dpu'\nhost-representor = 'br-a=pf0hpf, br-b=pf1hpf'",
+        "mode = 'dpu-host'\nhost-interface = 'eth0, eth1'",
+    ] {
+        fs::write(&file, settings).unwrap();
+        let mut show = neighsteer(["config", "show", "--config"]);
+        let output = show.arg(file.path()).output().unwrap();
+        assert!(output.status.success(), "{settings}: {output:?}");
+    }
+}
+
+#[test]
 fn commands_accept_released_flags_and_values() {
     if let Some(fixture_dir) = fixtures::recording_dir() {
         return fixtures::write_lines(&fixture_dir.join("flags.txt"), flags_from_help());

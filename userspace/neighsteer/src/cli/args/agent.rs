@@ -18,7 +18,7 @@ use super::{
     gates::GateArgs,
     nodes::NodeArgs,
     policy::{self, BpffsArgs},
-    values::{Switch as _, seconds},
+    values::{Switch as _, list_item, seconds},
 };
 use crate::{
     agent::{
@@ -94,6 +94,7 @@ pub struct AgentSettings {
         long,
         value_name = "CIDR",
         value_delimiter = ',',
+        value_parser = list_item::<Prefix>,
         env = "NEIGHSTEER_METRICS_FROM"
     )]
     metrics_from: Vec<Prefix>,
@@ -150,6 +151,7 @@ pub struct AgentSettings {
         long,
         env = "NEIGHSTEER_NODE_ADDRESS",
         value_delimiter = ',',
+        value_parser = list_item::<IpAddr>,
         value_name = "IP"
     )]
     node_address: Vec<IpAddr>,

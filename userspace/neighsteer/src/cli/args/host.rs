@@ -4,6 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use anyhow::ensure;
 
+use super::values::list_item;
 use crate::{
     agent::{HostConfig, NodeMode},
     representor::{HostRepresentor, is_interface_name},
@@ -41,6 +42,7 @@ pub(crate) struct RepresentorArgs {
         long,
         value_name = "[BRIDGE=]INTERFACE",
         value_delimiter = ',',
+        value_parser = list_item::<HostRepresentor>,
         env = "NEIGHSTEER_HOST_REPRESENTOR"
     )]
     pub(crate) host_representor: Vec<HostRepresentor>,
@@ -79,6 +81,7 @@ impl HostArgs {
 }
 
 fn parse_interface_name(text: &str) -> Result<Arc<str>, &'static str> {
+    let text = text.trim();
     if is_interface_name(text) {
         Ok(text.into())
     } else {

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::builder::RangedU64ValueParser as Ranged;
 
-use super::{deprecated, values::milliseconds};
+use super::{
+    deprecated,
+    values::{list_item, milliseconds},
+};
 use crate::{
     agent::NodeConfig,
     sources::SourceConfig,
@@ -63,6 +66,7 @@ pub struct NodeArgs {
         long,
         env = "NEIGHSTEER_MASQUERADE_SUBNET",
         value_delimiter = ',',
+        value_parser = list_item::<Prefix>,
         value_name = "CIDR"
     )]
     masquerade_subnet: Vec<Prefix>,

@@ -1,6 +1,6 @@
-//! Boolean and duration parsers shared by flags, environment variables and the configuration file.
+//! Parsers shared by flags, environment variables and the configuration file.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{ops::RangeInclusive, str::FromStr, time::Duration};
 
 use clap::{Arg, ArgAction, builder::TypedValueParser};
 use jiff::SignedDuration;
@@ -29,6 +29,11 @@ fn parse_bool(text: &str) -> Result<bool, &'static str> {
         "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
         _ => Err("expected true or false"),
     }
+}
+
+/// Parses one item of a list, which may have spaces around its commas.
+pub(crate) fn list_item<T: FromStr>(text: &str) -> Result<T, T::Err> {
+    text.trim().parse()
 }
 
 /// Parses a duration such as `90`, `90s` or `1m30s` into whole seconds within `range`.

@@ -134,7 +134,10 @@ fn internal_ips(
 ) -> BTreeSet<IpAddr> {
     let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems)
         .iter()
-        .filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
+        .filter(|entry| {
+            let kind = entry.get("type").and_then(Value::as_str);
+            kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("InternalIP"))
+        });
     let mut invalid = Vec::new();
     let status_ips: Vec<_> = entries
         .map(|entry| parse_address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES))

@@ -81,6 +81,18 @@ fn parses_dual_stack_node() {
 }
 
 #[test]
+fn address_type_is_read_in_any_case() {
+    let addresses = json!([
+        {"type": "INTERNALIP", "address": "10.89.0.19"},
+        {"type": "InternalIP", "address": "fd00::13"},
+    ]);
+    assert_eq!(
+        node(json!({}), addresses).internal_ips,
+        ips(&["10.89.0.19", "fd00::13"])
+    );
+}
+
+#[test]
 fn dpu_host_address_must_be_ipv4() {
     // Returns the parsed address, and the problems that mention this annotation.
     let parse = |text: Value| {

@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use crate::cli::{
-    args::connection::{ConnectionArgs, StateArgs},
+    args::{
+        connection::{ConnectionArgs, StateArgs},
+        values::list_item,
+    },
     client::source::FromArgs,
 };
 
@@ -26,6 +29,7 @@ pub struct BindingsArgs {
         long,
         env = "NEIGHSTEER_NODE_ADDRESS",
         value_delimiter = ',',
+        value_parser = list_item::<IpAddr>,
         value_name = "IP"
     )]
     pub(crate) node_address: Vec<IpAddr>,

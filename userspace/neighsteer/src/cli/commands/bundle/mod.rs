@@ -21,6 +21,7 @@ use crate::cli::{
     args::{
         connection::{ConnectionArgs, StateArgs},
         parse::Parsed,
+        values::list_item,
     },
     client::live,
     output::{Finding, log, print::Output},
@@ -41,7 +42,7 @@ pub(crate) struct BundleArgs {
     /// The new file; `-` is standard output [default: neighsteer-NODE-TIME.tar.gz]
     file: Option<PathBuf>,
     /// Trace the frames to and from this address first, for `why --from`. Repeatable
-    #[arg(long, value_name = "IP", value_delimiter = ',')]
+    #[arg(long, value_name = "IP", value_delimiter = ',', value_parser = list_item::<IpAddr>)]
     address: Vec<IpAddr>,
     #[command(flatten)]
     state: StateArgs,

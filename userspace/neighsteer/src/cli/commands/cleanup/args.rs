@@ -4,6 +4,7 @@ use crate::{
     cli::args::{
         connection::{ConnectionArgs, StateArgs},
         policy::BpffsArgs,
+        values::list_item,
     },
     topology::Prefix,
 };
@@ -42,6 +43,7 @@ pub struct CleanupArgs {
         long,
         env = "NEIGHSTEER_MASQUERADE_SUBNET",
         value_delimiter = ',',
+        value_parser = list_item::<Prefix>,
         value_name = "CIDR"
     )]
     pub(super) masquerade_subnet: Vec<Prefix>,
