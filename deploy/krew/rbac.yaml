@@ -11,6 +11,10 @@ rules:
   - apiGroups: [""]
     resources: ["pods"]
     verbs: ["list"]
+  # `status --wait` waits for nodes that a rollout has not reached yet.
+  - apiGroups: ["apps"]
+    resources: ["daemonsets"]
+    verbs: ["list"]
   # Exec over a WebSocket is a GET. Newer API servers also require `create`.
   - apiGroups: [""]
     resources: ["pods/exec"]

@@ -65,7 +65,8 @@ fn assert_one_line_error(output: PluginOutput, text: &str) {
 #[test]
 fn shipped_role_suffices_and_missing_permissions_are_reported() {
     let Roles { role, cluster_role } = shipped_roles();
-    for missing in &role {
+    // Only `status --wait` lists DaemonSets, and it works without that right.
+    for missing in role.iter().filter(|right| right.resource != "daemonsets") {
         let mut permissions = role.clone();
         permissions.retain(|permission| permission != missing);
         let plugin = plugin_with_permissions(Some(permissions));

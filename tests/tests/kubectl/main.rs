@@ -16,6 +16,7 @@ mod recorded;
 mod rollout;
 mod routes;
 mod viewer;
+mod wait;
 
 use std::time::SystemTime;
 

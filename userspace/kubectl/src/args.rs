@@ -80,8 +80,8 @@ pub(crate) enum Format {
 pub(crate) enum Command {
     /// Show each node's version, networks, state and problems
     Status {
-        /// Wait until the agents themselves are healthy, for 5m or the given time. Incidents then
-        /// do not change the exit code
+        /// Wait until the rollout is complete and the agents themselves are healthy, for 5m or the
+        /// given time. Incidents then do not change the exit code
         #[arg(long, value_name = "DURATION", value_parser = parse_wait)]
         #[arg(num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,

@@ -20,6 +20,7 @@ pub(crate) struct Object<Spec: Default = IgnoredFields, Status: Default = Ignore
 }
 
 pub(crate) type Pod = Object<PodSpec, PodStatus>;
+pub(crate) type DaemonSet = Object<DaemonSetSpec, DaemonSetStatus>;
 pub(crate) type Node = Object<IgnoredFields, NodeStatus>;
 pub(crate) type Service = Object<ServiceSpec, ServiceStatus>;
 pub(crate) type EgressIp = Object<EgressIpSpec, EgressIpStatus>;
@@ -34,6 +35,7 @@ pub(crate) struct Metadata {
     pub(crate) namespace: Text,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) annotations: Annotations,
+    pub(crate) generation: u64,
     pub(crate) deletion_timestamp: Option<String>,
 }
 
@@ -55,6 +57,7 @@ pub(crate) struct Annotations {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct PodSpec {
     pub(crate) node_name: Text,
+    pub(crate) affinity: serde_json::Value,
     pub(crate) host_network: bool,
     pub(crate) containers: Vec<PodContainer>,
 }
@@ -71,6 +74,7 @@ pub(crate) struct PodContainer {
 pub(crate) struct PodStatus {
     pub(crate) phase: Text,
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) init_container_statuses: Vec<ContainerStatus>,
     pub(crate) container_statuses: Vec<ContainerStatus>,
 }
 
@@ -80,6 +84,7 @@ pub(crate) struct Condition {
     #[serde(rename = "type")]
     pub(crate) kind: String,
     pub(crate) status: String,
+    pub(crate) message: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -88,12 +93,38 @@ pub(crate) struct ContainerStatus {
     pub(crate) name: String,
     /// The container's state, under the key `running`, `waiting` or `terminated`.
     pub(crate) state: BTreeMap<String, ContainerState>,
+    #[serde(rename = "lastState")]
+    pub(crate) last_state: BTreeMap<String, ContainerState>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ContainerState {
     pub(crate) reason: Option<Text>,
+    /// For a container of the chart that has failed, this is the end of its log.
+    pub(crate) message: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct DaemonSetSpec {
+    pub(crate) update_strategy: UpdateStrategy,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct UpdateStrategy {
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct DaemonSetStatus {
+    pub(crate) observed_generation: u64,
+    pub(crate) desired_number_scheduled: u64,
+    pub(crate) updated_number_scheduled: u64,
+    pub(crate) number_available: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]

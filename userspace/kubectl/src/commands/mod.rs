@@ -74,7 +74,8 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         // Pods come and go during a rollout, so each attempt looks for them again.
         let attempt = async || {
             let agents = find_agents(&api, selection).await?;
-            status::run(&Fleet::new(api.clone(), agents, selection, timeout).await?).await
+            let fleet = Fleet::new(api.clone(), agents, selection, timeout).await?;
+            status::run_as_gate(&fleet, &selection.selector).await
         };
         return print(format, status::wait_until_healthy(wait, attempt).await?);
     }

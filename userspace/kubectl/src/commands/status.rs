@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -18,8 +19,8 @@ use crate::{
 /// The pause between attempts of `--wait` doubles up to this, since each one asks every node.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// Repeats `attempt` until all agents are healthy or `timeout` has passed, and returns the last
-/// result.
+/// Repeats `attempt` until the rollout is complete and all agents are healthy, or `timeout` has
+/// passed. Returns the last result.
 pub(super) async fn wait_until_healthy(
     timeout: Duration,
     attempt: impl AsyncFn() -> anyhow::Result<(StatusReport, Coverage)>,
@@ -28,15 +29,17 @@ pub(super) async fn wait_until_healthy(
     let mut pause = Duration::from_millis(500);
     let mut last_obstacle = String::new();
     loop {
-        let mut result = attempt().await;
-        let obstacle = match &mut result {
+        let result = attempt().await;
+        let obstacle = match &result {
             Ok((report, coverage)) => {
-                report.judges_only_agents = true;
                 let nodes: Vec<_> = report
                     .unhealthy_nodes()
                     .chain(coverage.unanswered.keys())
                     .collect();
-                (!nodes.is_empty()).then(|| format!("no healthy agent on {}", short_list(nodes)))
+                report.rollout.first().map(Text::to_string).or_else(|| {
+                    (!nodes.is_empty())
+                        .then(|| format!("no healthy agent on {}", short_list(nodes)))
+                })
             }
             Err(error) if error.downcast_ref().is_some_and(Error::is_access_denied) => None,
             Err(error) => Some(format!("{error:#}")),
@@ -52,6 +55,32 @@ pub(super) async fn wait_until_healthy(
         sleep(pause.min(remaining)).await;
         pause = MAX_PAUSE.min(pause * 2);
     }
+}
+
+/// Makes one attempt of `--wait`.
+pub(super) async fn run_as_gate(
+    fleet: &Fleet,
+    selector: &str,
+) -> anyhow::Result<(StatusReport, Coverage)> {
+    let daemon_sets = fleet.unfinished_daemon_sets(selector).await;
+    let (mut report, mut coverage) = run(fleet).await?;
+    report.judges_only_agents = true;
+    match daemon_sets {
+        Ok(unfinished) => report.rollout.extend(unfinished),
+        // The roles up to 0.6.0 lack this right.
+        Err(error @ (Error::Forbidden { .. } | Error::NotFound(_))) => {
+            let caveat = Text::new(format!("its pod may still await an update: {error}"));
+            for node in report.nodes.keys() {
+                coverage.add_caveats(node, [caveat.clone()]);
+            }
+        }
+        Err(error) => return Err(error.into()),
+    }
+    // Without any answer, no report is printed.
+    if let (Some(failure), Some(obstacle)) = (coverage.failure(), report.rollout.first()) {
+        bail!("{failure}; {obstacle}");
+    }
+    Ok((report, coverage))
 }
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage)> {
@@ -72,6 +101,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
     };
     let queries = fleet.query_each(fleet.agents(), query, merge);
     let (coverage, without_agent) = tokio::join!(queries, fleet.nodes_without_agent());
+    report.rollout = fleet.unready_pods();
     report.without_agent = without_agent;
     Ok((report, coverage?))
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::rollout::UnreadyPod;
 use crate::{
     api::{
         Api, Container, Error, Query,
@@ -34,7 +35,9 @@ pub(crate) struct Agent {
     pub(super) port: Option<u16>,
     /// Set if the pod can't be reached by either exec or port-forward.
     pub(super) unreachable_reason: Option<Error>,
-    is_terminating: bool,
+    pub(super) is_terminating: bool,
+    /// The pods of this node that are not ready, whichever pod is queried.
+    pub(super) unready_pods: Vec<UnreadyPod>,
 }
 
 /// A pod's suitability for queries. Fields are compared in order, and `true` ranks higher.
@@ -84,6 +87,7 @@ impl Agent {
             port: http_port(&pod.metadata.annotations.settings),
             unreachable_reason: unreachable_reason.map(Error::other),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
+            unready_pods: Vec::new(),
         }
     }
 
@@ -167,11 +171,19 @@ pub(crate) async fn find(
         };
         let request = api.list(query, |pod: Pod| {
             let agent = Agent::from_pod(&pod, namespace);
-            if agents
-                .get(&agent.node)
-                .is_none_or(|existing| existing.rank() < agent.rank())
-            {
-                agents.insert(agent.node.clone(), agent);
+            let is_working = agent.is_ready && agent.unreachable_reason.is_none();
+            let best = agents
+                .entry(agent.node.clone())
+                .or_insert_with(|| agent.clone());
+            if !is_working && !agent.is_terminating {
+                best.unready_pods.push(UnreadyPod::new(&pod));
+            }
+            if best.rank() < agent.rank() {
+                let unready_pods = std::mem::take(&mut best.unready_pods);
+                *best = Agent {
+                    unready_pods,
+                    ..agent
+                };
             }
         });
         match request.await {

@@ -3,6 +3,7 @@
 
 pub(crate) mod agents;
 mod calls;
+mod rollout;
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -78,14 +79,15 @@ impl Fleet {
 
     /// Returns the agents on the selected nodes.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Agent> {
-        let is_selected = |node| {
-            self.selected_nodes
-                .as_ref()
-                .is_none_or(|nodes| nodes.contains(node))
-        };
         self.agents
             .iter()
-            .filter(move |agent| is_selected(&agent.node))
+            .filter(|agent| self.is_selected(&agent.node))
+    }
+
+    fn is_selected(&self, node: &Text) -> bool {
+        self.selected_nodes
+            .as_ref()
+            .is_none_or(|nodes| nodes.contains(node))
     }
 
     /// Returns the agents on the selected nodes, excluding DPU hosts.

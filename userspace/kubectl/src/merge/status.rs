@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use neighsteer_contract::status::Status;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use super::{Coverage, Report, cell, group_by_message, section, table, without_agent};
+use super::{
+    Coverage, Report, cell, group_by_message, section, short_section, table, without_agent,
+};
 use crate::text::{Text, short_list};
 
 /// Number of columns shown without `-o wide`.
@@ -26,6 +28,9 @@ pub(crate) struct StatusReport {
     pub(crate) nodes: BTreeMap<Text, NodeStatus>,
     /// The selected nodes that have no agent; `None` if the nodes cannot be listed.
     pub(crate) without_agent: Option<Vec<Text>>,
+    /// What keeps a rollout from being complete. Only `--wait` fails because of it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rollout: Vec<Text>,
     /// Whether the exit code shows the agents' own health, as with `--wait`.
     #[serde(skip)]
     pub(crate) judges_only_agents: bool,
@@ -202,6 +207,8 @@ impl Report for StatusReport {
             .iter()
             .flat_map(|(node, status)| status.problems.iter().map(move |problem| (node, problem)));
         lines.extend(section("problems:", group_by_message(problems, is_wide)));
+        let rollout = self.rollout.iter().map(Text::to_string);
+        lines.extend(short_section("rollout:", rollout, is_wide));
         let warnings = self
             .nodes
             .iter()
@@ -216,7 +223,7 @@ impl Report for StatusReport {
 
     fn has_findings(&self) -> bool {
         if self.judges_only_agents {
-            return self.unhealthy_nodes().next().is_some();
+            return !self.rollout.is_empty() || self.unhealthy_nodes().next().is_some();
         }
         self.nodes
             .values()
