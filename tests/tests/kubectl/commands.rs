@@ -38,12 +38,17 @@ fn status_lists_nodes_and_groups_shared_problems() {
     });
     cluster.add(NODES, json!({"metadata": {"name": "windows-1"}}));
     let plugin = Plugin::new(cluster);
-    plugin.run("status").expect(EXIT_FAULT, &[
-        "NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-000 0.1.0 - 11 observing 0 0\n\
-         node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\nnode-003 0.1.0 - 11 steering 1 1\n",
-        "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
-        "nodes without an agent:\n windows-1",
-    ]);
+    plugin.run("status").expect(
+        EXIT_FAULT,
+        &[
+            "NOT OK: agent 0.1.0 on node-003 is steering (NOT OK on 2 of 5 nodes)\n\
+         NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-003 0.1.0 - 11 steering 1 1\n",
+            "node-000 0.1.0 - 11 observing 0 0\n\
+         node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\n",
+            "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
+            "nodes without an agent:\n windows-1",
+        ],
+    );
     // Columns: INCIDENTS PROBLEMS MODE BRIDGES POD IMAGE
     let wide = ["0 0 full br-ex agent-node-001 neighsteer:0.1.0"];
     plugin

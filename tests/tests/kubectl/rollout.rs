@@ -409,3 +409,28 @@ fn status_does_not_pass_a_refused_reload_or_a_node_without_usable_bridge() {
         .run("status --wait=0 --node node-001")
         .expect(EXIT_FAULT, &["all bridges are left out"]);
 }
+
+#[test]
+fn status_begins_with_the_statement_of_the_worst_agent() {
+    let plugin = Plugin::new(cluster(3, |number, _| {
+        let (level, kind) = [
+            ("WARNING", "warning"),
+            ("NOT OK", "incident"),
+            ("NOT OK", "critical-incident"),
+        ][number];
+        let mut status = recorded("status");
+        let items = json!([{"kind": kind, "text": "br-ex needs steering", "details": []}]);
+        status["problems"] = json!([]);
+        status["health"] = json!({"level": level, "summary": node(number), "items": items});
+        json_reply(&status, EXIT_OK)
+    }));
+    for (line, code, statement) in [
+        ("status", EXIT_FAULT, "NOT OK: node-002 (NOT OK on 2 of 3"),
+        ("status --node node-000", EXIT_OK, "WARNING: node-000\n"),
+        ("status --wait=0", EXIT_OK, "WARNING: node-002; --wait does"),
+    ] {
+        let warning = "warnings:\n node-000: br-ex needs steering";
+        let text = plugin.run(line).expect(code, &[warning]).stdout;
+        assert!(text.starts_with(statement), "{text}");
+    }
+}

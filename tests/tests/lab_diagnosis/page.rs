@@ -9,7 +9,7 @@ use std::{
 use neighsteer_tests::{
     browser::Browser,
     frames::{Mac, arp_announcement, neighbor_solicitation, unsolicited_advertisement},
-    lab::{Daemon, Lab, Network, wait_until},
+    lab::{Daemon, GATEWAY_IPV4, Lab, Network, wait_until},
     monitoring::http_get,
 };
 use serde_json::{Value, json};
@@ -105,7 +105,7 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
             .unwrap()
             .parse()
             .unwrap();
-        let state = text_contents(&mut browser, "#state").to_string();
+        let state = text_contents(&mut browser, "#seen").to_string();
         let agrees = state.contains(&format!("Neighbours seen: {count}."));
         if agrees {
             Ok(())
@@ -145,4 +145,86 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
             std::fs::write(file, browser.screenshot().unwrap()).unwrap();
         }
     }
+}
+
+/// Waits until the elements that `selector` finds contain `expected`. Each attempt runs `traffic`.
+fn wait_for_text(browser: &mut Browser, selector: &str, expected: &str, traffic: impl Fn()) {
+    wait_until(
+        TIMEOUT * 2,
+        format_args!("{expected} in {selector}"),
+        || {
+            traffic();
+            if text_contents(browser, selector)
+                .to_string()
+                .contains(expected)
+            {
+                Ok(())
+            } else {
+                Err(text_contents(browser, "header, main"))
+            }
+        },
+    )
+    .unwrap();
+}
+
+#[test]
+fn page_begins_like_status_when_the_northbound_database_is_lost() {
+    let mut rig = Rig::with_udns(1);
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    let mut browser = Browser::open(rig.lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
+    wait_for_text(&mut browser, "#state", "\"OK: agent", || {});
+
+    rig.lab.kill_daemon(Daemon::Northbound).unwrap();
+    let problem = "problem: database OVN_Northbound is disconnected";
+    wait_for_text(&mut browser, "header .problem", problem, || {});
+    let status = String::from_utf8(rig.query(&["status"]).output().unwrap().stdout).unwrap();
+    assert!(
+        status.starts_with("NOT OK") && status.contains(problem),
+        "{status}"
+    );
+    wait_for_text(
+        &mut browser,
+        "#state",
+        status.lines().next().unwrap(),
+        || {},
+    );
+}
+
+#[test]
+fn page_dates_a_repair_and_puts_a_dead_gateway_first() {
+    const NEW_MAC: &str = "02:aa:00:00:00:02";
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
+    let lab = &rig.lab;
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
+    let ping = |address: Ipv4Addr| {
+        lab.ping(Network(1), address.into(), Duration::from_millis(500))
+            .unwrap();
+    };
+    let change_gateway = |line: &str| {
+        let mut ip = lab.external_netns().command("ip");
+        assert!(ip.args(line.split(' ')).status().unwrap().success());
+    };
+    rig.ping(Network(1), GATEWAY_IPV4.into());
+    wait_for_text(&mut browser, "#healing", "active", || ping(GATEWAY_IPV4));
+
+    change_gateway(&format!("link set ext0 address {NEW_MAC}"));
+    wait_for_text(&mut browser, "#healing", " s ago: ", || ping(GATEWAY_IPV4));
+    wait_for_text(
+        &mut browser,
+        "tbody",
+        &format!("{NEW_MAC} (current)"),
+        || ping(GATEWAY_IPV4),
+    );
+
+    let mistyped = UNUSED_IP.to_string();
+    wait_for_text(&mut browser, "#health .incident", &mistyped, || {
+        ping(UNUSED_IP)
+    });
+    change_gateway("-4 address flush dev ext0");
+    let first = "#health .critical-incident:first-child";
+    wait_for_text(&mut browser, first, &GATEWAY_IPV4.to_string(), || {
+        ping(UNUSED_IP);
+        ping(GATEWAY_IPV4);
+    });
 }

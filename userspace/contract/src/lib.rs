@@ -18,6 +18,7 @@ pub mod audit;
 pub mod bindings;
 pub mod doctor;
 pub mod dry_run;
+pub mod health;
 pub mod incidents;
 mod lists;
 pub mod manifest;

@@ -1,8 +1,11 @@
-//! Builds the `status` report: a table with one row per node, followed by any problems.
+//! Builds the `status` report: the worst node's health, a row for each node, and any problems.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use neighsteer_contract::status::Status;
+use neighsteer_contract::{
+    health::{Health, Level, WAIT_IGNORES_INCIDENTS},
+    status::Status,
+};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
@@ -21,6 +24,8 @@ pub(crate) struct StatusAnswer {
     #[serde(default)]
     suspended: BTreeMap<Text, IgnoredAny>,
     reload_error: Option<Text>,
+    /// Agents up to 0.6.0 do not send this.
+    health: Option<Health>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -41,13 +46,67 @@ impl StatusReport {
     pub(crate) fn unhealthy_nodes(&self) -> impl Iterator<Item = &Text> {
         self.nodes
             .iter()
-            .filter(|(_, node)| {
-                !node.is_settled
-                    || node.warning.is_some()
-                    || !node.problems.is_empty()
-                    || !node.are_problems_known
-            })
+            .filter(|(_, node)| !node.is_agent_healthy())
             .map(|(name, _)| name)
+    }
+
+    fn level(&self, node: &NodeStatus) -> Level {
+        if !self.judges_only_agents {
+            node.level()
+        } else if node.is_agent_healthy() {
+            node.level().min(Level::Warning)
+        } else {
+            Level::NotOk
+        }
+    }
+
+    fn worst_first(&self) -> Vec<(&Text, &NodeStatus)> {
+        let mut nodes: Vec<_> = self.nodes.iter().collect();
+        nodes.sort_by_key(|(_, node)| {
+            let worst = node
+                .health
+                .as_ref()
+                .and_then(|health| health.items.kept.first());
+            (Reverse(self.level(node)), worst.map(|item| item.kind))
+        });
+        nodes
+    }
+
+    /// Returns the first line: the statement of the worst node, unless the rollout or a node that
+    /// does not answer is worse.
+    fn statement(&self, coverage: &Coverage) -> Option<String> {
+        let (name, node) = *self.worst_first().first()?;
+        let level = self.level(node);
+        let rollout = |level| Some(format!("{level}: the rollout is not complete"));
+        if self.judges_only_agents && !self.rollout.is_empty() {
+            return rollout(Level::NotOk);
+        }
+        if level != Level::NotOk && !coverage.unanswered.is_empty() {
+            let nodes = short_list(coverage.unanswered.keys());
+            return Some(format!("{}: no answer from {nodes}", Level::NotOk));
+        }
+        if level == Level::Ok && !self.rollout.is_empty() {
+            return rollout(Level::Warning);
+        }
+        let summary = match &node.health {
+            Some(health) => health.summary.to_string(),
+            None => format!("agent {} on {name} is {}", node.version, node.state),
+        };
+        let ignored = if level < node.level() {
+            WAIT_IGNORES_INCIDENTS
+        } else {
+            ""
+        };
+        let alike = self
+            .nodes
+            .values()
+            .filter(|node| self.level(node) == level)
+            .count();
+        let share = match self.nodes.len() + coverage.unanswered.len() {
+            1 => String::new(),
+            all => format!(" ({level} on {alike} of {all} nodes)"),
+        };
+        Some(format!("{level}: {summary}{ignored}{share}"))
     }
 }
 
@@ -65,6 +124,8 @@ pub(crate) struct NodeStatus {
     /// Why the agent does not do what it was told. Only `--wait` fails because of it.
     #[serde(skip)]
     warning: Option<Text>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<Health>,
     incidents: usize,
     /// Problems on the node, excluding incidents.
     problems: Vec<Text>,
@@ -110,7 +171,34 @@ impl NodeStatus {
             mode: status.mode,
             pod,
             image,
+            health: answer.health,
         }
+    }
+
+    const fn has_problems(&self) -> bool {
+        !self.problems.is_empty() || !self.are_problems_known
+    }
+
+    const fn is_agent_healthy(&self) -> bool {
+        self.is_settled && self.warning.is_none() && !self.has_problems()
+    }
+
+    const fn level(&self) -> Level {
+        match &self.health {
+            Some(health) => health.level,
+            None if self.incidents > 0 || self.has_problems() => Level::NotOk,
+            None if self.warning.is_some() => Level::Warning,
+            None => Level::Ok,
+        }
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = &Text> {
+        let items = self.health.iter().flat_map(|health| &health.items.kept);
+        items
+            .filter(|item| item.kind.level() == Level::Warning)
+            .map(|item| &item.text)
+            .filter(|text| self.warning.as_ref() != Some(*text))
+            .chain(&self.warning)
     }
 }
 
@@ -157,7 +245,7 @@ fn state(
 }
 
 impl Report for StatusReport {
-    fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
+    fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
         let header = [
             "NODE",
             "VERSION",
@@ -171,7 +259,7 @@ impl Report for StatusReport {
             "POD",
             "IMAGE",
         ];
-        let rows = self.nodes.iter().map(|(node, status)| {
+        let rows = self.worst_first().into_iter().map(|(node, status)| {
             let problems = if status.are_problems_known {
                 Some(status.problems.len())
             } else {
@@ -201,7 +289,8 @@ impl Report for StatusReport {
         } else {
             DEFAULT_COLUMNS
         };
-        let mut lines = table(&header, columns, rows);
+        let mut lines = Vec::from_iter(self.statement(coverage));
+        lines.extend(table(&header, columns, rows));
         let problems = self
             .nodes
             .iter()
@@ -212,7 +301,13 @@ impl Report for StatusReport {
         let warnings = self
             .nodes
             .iter()
-            .filter_map(|(node, status)| Some((node, status.warning.as_ref()?)));
+            .flat_map(|(node, status)| status.warnings().map(move |text| (node, text)))
+            .filter(|(node, text)| {
+                coverage
+                    .caveats
+                    .get(*node)
+                    .is_none_or(|caveats| !caveats.contains(*text))
+            });
         lines.extend(section("warnings:", group_by_message(warnings, is_wide)));
         if self.nodes.values().any(|status| status.incidents > 0) {
             lines.push("\n`kubectl neighsteer incidents` lists the incidents".to_owned());
@@ -222,11 +317,10 @@ impl Report for StatusReport {
     }
 
     fn has_findings(&self) -> bool {
-        if self.judges_only_agents {
-            return !self.rollout.is_empty() || self.unhealthy_nodes().next().is_some();
-        }
-        self.nodes
-            .values()
-            .any(|node| node.incidents > 0 || !node.problems.is_empty() || !node.are_problems_known)
+        (self.judges_only_agents && !self.rollout.is_empty())
+            || self
+                .nodes
+                .values()
+                .any(|node| self.level(node) == Level::NotOk)
     }
 }

@@ -113,6 +113,9 @@ pub(crate) struct AgentStatus {
     /// An error message for each bridge whose flows and ports could not be checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) not_checked: BTreeMap<Arc<str>, String>,
+    /// Faults that are not incidents yet, because ovnkube-node is still starting.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) startup_faults: Vec<String>,
     /// Problems derived from the other fields. The CLI recomputes these because older agents don't
     /// send them.
     #[serde(skip_deserializing)]

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use crate::{
     agent::{
-        api::agent_status::AgentStatus, bindings::node_ips::NodeBindingsStatus, healing,
+        api::agent_status::AgentStatus,
+        bindings::{node_ips::NodeBindingsStatus, obstacle::Obstacle},
+        healing,
         steering::BridgeSteering,
     },
     mirror::{self, Recipients},
@@ -25,17 +27,35 @@ impl AgentStatus {
 /// Returns all problems in `status`, including one per open incident. The list is empty on a
 /// healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
+    let suspensions = status
+        .suspended
+        .iter()
+        .map(|(bridge, reason)| suspension(bridge, Some(reason)));
+    let incidents = status.incidents.iter().map(|incident| {
+        let issue = &incident.issue;
+        Problem {
+            is_incident: true,
+            ..Problem::new(format!("{}; {}", issue.what, issue.effect)).with_advice(&issue.advice)
+        }
+    });
+    suspensions
+        .chain(agent_problems(status))
+        .chain(incidents)
+        .collect()
+}
+
+pub(super) fn suspension(bridge: &str, reason: Option<&String>) -> Problem {
+    let effect = format!("steering of {bridge} is suspended, so ARP and NDP frames are flooded");
+    Problem::new(match reason {
+        Some(reason) => format!("{effect}, because the agent cannot mirror: {reason}"),
+        None => effect,
+    })
+    .with_advice("fix the cause; steering will then resume automatically")
+}
+
+/// Returns the agent's own problems, except suspensions and what only repeats their reasons.
+pub(super) fn agent_problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (bridge, reason) in &status.suspended {
-        let message = format!(
-            "steering of {bridge} is suspended, so ARP and NDP frames are flooded, because the \
-             agent cannot mirror: {reason}"
-        );
-        problems.push(
-            Problem::new(message)
-                .with_advice("fix the cause; steering will then resume automatically"),
-        );
-    }
     for (name, database) in status
         .databases
         .iter()
@@ -70,7 +90,10 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         }
     }
 
-    if let Some(lock) = status.mirror_lock {
+    let no_lock = Obstacle::NoLock.to_string();
+    if let Some(lock) = status.mirror_lock
+        && !status.suspended.values().any(|reason| *reason == no_lock)
+    {
         problems.extend(lock_problem("mirror", lock));
     }
     for (bridge, mirror) in &status.mirror {
@@ -97,12 +120,6 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     }
     for (bridge, message) in &status.not_checked {
         problems.push(Problem::new(format!("bridge {bridge}: {message}")));
-    }
-    for issue in status.incidents.iter().map(|incident| &incident.issue) {
-        problems.push(Problem {
-            is_incident: true,
-            ..Problem::new(format!("{}; {}", issue.what, issue.effect)).with_advice(&issue.advice)
-        });
     }
     problems
 }

@@ -175,7 +175,7 @@ fn handle_command(
     let expected_interfaces = interfaces(&config.connection.host).unwrap_or_default();
     let status = || AgentStatus::for_dpu_host(config, attachments.status(&expected_interfaces));
     Ok(match command {
-        Command::Status => serde_json::to_value(status().with_problems())?,
+        Command::Status => status().into_answer()?,
         Command::Metrics => Samples::from_status(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
         Command::NodeName => serde_json::json!({ "node": status().node }),

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
+use neighsteer_ovn::node_checks::Fault;
+
 use super::Driver;
 use crate::agent::{
     api::{
@@ -26,7 +28,7 @@ impl Driver {
         Ok(match command {
             // `handle_command` adds the name.
             Command::NodeName => serde_json::json!({}),
-            Command::Status => serde_json::to_value(self.status().with_problems())?,
+            Command::Status => self.status().into_answer()?,
             Command::Pause => serde_json::to_value(self.set_paused(true))?,
             Command::Resume => serde_json::to_value(self.set_paused(false))?,
             Command::Nodes => {
@@ -156,6 +158,12 @@ impl Driver {
                 .suspended
                 .iter()
                 .map(|(bridge, reason)| (Arc::clone(bridge), reason.to_string()))
+                .collect(),
+            startup_faults: self
+                .monitor
+                .detection_gaps()
+                .into_values()
+                .filter(|note| note.contains(Fault::STARTUP_ADVICE))
                 .collect(),
             not_checked: self.monitor.unchecked_bridges(),
             ..status

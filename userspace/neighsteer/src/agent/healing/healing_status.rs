@@ -47,6 +47,8 @@ pub(crate) struct Status {
     pub(crate) neighbor_repairs: u64,
     pub(crate) egress_ip_repairs: u64,
     pub(crate) last_repair: Option<Repair>,
+    /// When `last_repair` was complete, in ms since the epoch.
+    pub(crate) last_repair_ms: Option<i64>,
     pub(crate) silent_egress_ips: Vec<SilentEgressIp>,
 }
 
@@ -64,13 +66,14 @@ impl Status {
         }
     }
 
-    pub(super) const fn count_repair(&mut self, repair: Repair) {
+    pub(super) const fn count_repair(&mut self, repair: Repair, wall_ms: i64) {
         if repair.is_egress_ip {
             self.egress_ip_repairs += 1;
         } else {
             self.neighbor_repairs += 1;
         }
         self.last_repair = Some(repair);
+        self.last_repair_ms = Some(wall_ms);
     }
 }
 
@@ -88,10 +91,14 @@ impl fmt::Display for Status {
             let repairs = self.neighbor_repairs + self.egress_ip_repairs;
             write!(
                 f,
-                "; {}, most recently for {}",
+                "; {}, most recently for {} (to {})",
                 count(repairs as usize, "repair"),
-                last.address
+                last.address,
+                last.new_mac
             )?;
+            if let Some(Ok(time)) = self.last_repair_ms.map(jiff::Timestamp::from_millisecond) {
+                write!(f, " at {}", time.strftime("%Y-%m-%d %H:%M:%S UTC"))?;
+            }
         }
         Ok(())
     }

@@ -346,7 +346,9 @@ impl Healers {
             assignments.request();
         }
         for repair in &output.repairs {
-            bridge.status.count_repair(*repair);
+            bridge
+                .status
+                .count_repair(*repair, self.clock.now().wall_ms);
         }
         bridge.run_at = healer.next_deadline();
         Some((healer.take_updates(), output.repairs))

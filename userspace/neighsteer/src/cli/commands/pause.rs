@@ -6,10 +6,11 @@ use std::time::Duration;
 use neighsteer_contract::pause::Pause;
 use tokio::time::{Instant, sleep};
 
-use super::{plural::count, status::activity};
+use super::plural::count;
 use crate::{
     agent::api::{
         agent_status::AgentStatus,
+        health::activity,
         socket::{Command, PauseAnswer, request_as},
     },
     cli::{

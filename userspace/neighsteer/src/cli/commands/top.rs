@@ -10,7 +10,10 @@ use std::{
 };
 
 use anyhow::ensure;
-use neighsteer_contract::neighbors::Claim;
+use neighsteer_contract::{
+    health::{Health, Kind},
+    neighbors::Claim,
+};
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
@@ -44,8 +47,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The number of samples over which the rate of sent frames is averaged.
 const SAMPLES: usize = 4;
-/// Maximum number of lines in the incidents panel.
-const MAX_INCIDENT_LINES: usize = 8;
+/// Maximum number of lines for problems, incidents and warnings.
+const MAX_ITEM_LINES: usize = 8;
 /// The cells taken up by the two opposite borders of a panel.
 const BORDERS: u16 = 2;
 const RATES_HEIGHT: u16 = 4;
@@ -184,6 +187,28 @@ fn paragraph(lines: Vec<String>) -> Paragraph<'static> {
     Paragraph::new(lines.into_iter().map(Line::from).collect::<Vec<_>>())
 }
 
+/// Formats the statement of `status` and its items. The worst kinds have two marks.
+fn health_lines(health: &Health<String>, width: usize) -> Vec<String> {
+    let mut items: Vec<_> = health
+        .items
+        .kept
+        .iter()
+        .flat_map(|item| {
+            let mark = if item.kind <= Kind::Problem {
+                "!!"
+            } else {
+                "!"
+            };
+            wrap_text(&on_one_line(&format!("{mark} {item}")), width)
+        })
+        .collect();
+    if items.len() > MAX_ITEM_LINES {
+        items.truncate(MAX_ITEM_LINES - 1);
+        items.push("... `neighsteer status` shows the rest".to_owned());
+    }
+    [wrap_text(&on_one_line(&health.to_string()), width), items].concat()
+}
+
 fn has_incident(neighbour: &Neighbor, open_incidents: &[Incident]) -> bool {
     let mut on_bridge = open_incidents
         .iter()
@@ -247,46 +272,24 @@ impl View {
         (sent * 1_000 + elapsed_ms / 2).checked_div(elapsed_ms)
     }
 
-    fn incident_lines(&self, width: usize) -> Vec<String> {
-        let mut lines: Vec<_> = self
-            .status
-            .incidents
-            .iter()
-            .map(|incident| format!("! {}", on_one_line(&incident.issue.what)))
-            .flat_map(|text| wrap_text(&text, width))
-            .collect();
-        if lines.is_empty() {
-            lines.push("none".to_owned());
-        } else if lines.len() > MAX_INCIDENT_LINES {
-            lines.truncate(MAX_INCIDENT_LINES - 1);
-            lines.push("... `neighsteer incidents` shows the rest".to_owned());
-        }
-        lines
-    }
-
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let width = usize::from(frame.area().width);
-        let mut heading = wrap_text(&self.heading(), width);
+        let mut heading = health_lines(&self.status.health(), width);
         for (bridge, healing) in &self.status.healing {
             if healing.state != healing::State::Off {
                 let line = format!("healing {bridge}: {healing}");
                 heading.extend(wrap_text(&on_one_line(&line), width));
             }
         }
-        let incidents = self.incident_lines(width.saturating_sub(BORDERS.into()));
-        let [heading_area, rates_area, incidents_area, table_area] = Layout::vertical([
+        let [heading_area, rates_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
             Constraint::Length(RATES_HEIGHT),
-            Constraint::Length(height(&incidents) + BORDERS),
             Constraint::Min(MIN_TABLE_HEIGHT),
         ])
         .areas(frame.area());
         frame.render_widget(paragraph(heading), heading_area);
 
         self.draw_rates(frame, rates_area);
-
-        let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
-        frame.render_widget(paragraph(incidents).block(block), incidents_area);
         self.draw_neighbours(frame, table_area);
     }
 
@@ -339,27 +342,19 @@ impl View {
         let table = Table::new(rows, widths)
             .header(header.style(bold))
             .row_highlight_style(Style::new().reversed())
-            .block(Block::bordered().title(format!(
+            .block(Block::bordered().title_bottom(self.footer()).title(format!(
                 "Neighbours: {}{hidden_columns_hint}",
                 self.neighbours.len()
             )));
         frame.render_stateful_widget(table, table_area, &mut self.table);
     }
 
-    fn heading(&self) -> String {
-        let status = &self.status;
-        let current_activity = super::status::activity(status);
-        let lag = status
-            .mirror
-            .values()
-            .filter_map(|mirror| mirror.lag_ms)
-            .max()
-            .map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
-        let separator = if status.node.is_empty() { "" } else { " on " };
-        format!(
-            "neighsteer{separator}{}: {current_activity}{lag}; q quits",
-            on_one_line(&status.node)
-        )
+    fn footer(&self) -> String {
+        let mirrors = self.status.mirror.values();
+        match mirrors.filter_map(|mirror| mirror.lag_ms).max() {
+            Some(ms) => format!("mirror {ms} ms behind; q quits"),
+            None => "q quits".to_owned(),
+        }
     }
 
     fn row(&self, neighbour: &Neighbor) -> [String; 6] {
@@ -397,7 +392,7 @@ mod tests {
         let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
         let status = serde_json::json!({
             "steering_gate": true, "settled": true, "groups": [{}], "mirror": { "br-ex": { "lag_ms": 12 } },
-            "healing": { "br-ex": { "state": "active", "neighbor_repairs": 2, "last_repair": {
+            "healing": { "br-ex": { "state": "active", "neighbor_repairs": 2, "last_repair_ms": 4_000, "last_repair": {
                 "address": "172.18.0.1", "is_egress_ip": false, "new_mac": "52:00:00:00:00:0b", "duration_ms": 1,
             } } },
             "incidents": [{ "what": "172.18.0.9 is claimed in turn by \u{1b}[31m two hosts" }],
@@ -417,10 +412,13 @@ mod tests {
         terminal.draw(|frame| view.draw(frame)).unwrap();
         let text = terminal.backend().to_string();
         for part in [
-            "steering and mirroring, mirror 12 ms behind",
+            "steering and mirroring",
+            "mirror 12 ms behind",
             "healing br-ex: active; 2 repairs, most recently for 172.18.0.1",
+            "00:00:04",
+            "52:00:00:00:00:0b",
             "br-ex: 3 received",
-            "! 172.18.0.9 is claimed in turn by \\u001b[31m two hosts",
+            "! incident: 172.18.0.9 is claimed in turn by \\u001b[31m two hosts",
             "!172.18.0.9",
             "4 s ago",
             "disputed",
@@ -452,7 +450,7 @@ mod tests {
         terminal.draw(|frame| view.draw(frame)).unwrap();
         let text = terminal.backend().to_string();
         for part in [
-            "neighsteer on worker-7",
+            "on worker-7",
             "0 received, 1 sent",
             "word end",
             "shows the rest",
@@ -463,12 +461,16 @@ mod tests {
     }
 
     #[test]
-    fn agent_without_bridges_is_shown_as_idle() {
-        let mut view = View::default();
-        view.status.steering_gate = true;
+    fn dashboard_begins_with_the_statement_and_problems_of_status() {
+        let status =
+            serde_json::json!({ "version": "1.0.0", "databases": { "OVN_Northbound": {} } });
+        let status: AgentStatus = serde_json::from_value(status).unwrap();
         assert_eq!(
-            view.heading(),
-            "neighsteer: idle: there is nothing to steer; q quits"
+            health_lines(&status.health(), 80),
+            [
+                "NOT OK: agent 1.0.0 (pid 0) is observing",
+                "!! problem: database OVN_Northbound is disconnected"
+            ]
         );
     }
 

@@ -7,24 +7,22 @@ mod summary;
 use std::{io, path::Path, time::Duration};
 
 use clap::ValueEnum as _;
-use neighsteer_contract::status::shared_lookup_warning;
-use neighsteer_ovn::{
-    node_checks::Fault,
-    shared_lookup::{self, State},
+use neighsteer_contract::{
+    health::{Health, Level, WAIT_IGNORES_INCIDENTS},
+    status::shared_lookup_warning,
 };
+use neighsteer_ovn::shared_lookup::{self, State};
 use tokio::time::{Instant, sleep};
 
 use self::summary::Verbosity;
 use super::plural::count;
 use crate::{
     agent::{
-        NodeMode,
         api::{
             agent_status::{AgentStatus, DatapathStatus},
             problems::problems,
-            socket::{Command, ControlError, IncidentsAnswer, request_as},
+            socket::{Command, ControlError, request_as},
         },
-        healing,
         steering::{BridgeSteering, lasting::Lasting},
     },
     cli::{
@@ -32,7 +30,6 @@ use crate::{
         client::answer::Answer,
         output::{Finding, print::Output},
     },
-    diagnosis::incidents::Cause,
     mirror,
     plan::COOKIE,
     redirect,
@@ -98,88 +95,37 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     let problems = problems(&status);
     // Older agents don't send `problems`, so fill it in here.
     status.set("problems", serde_json::to_value(&problems)?);
-    let mut incidents = IncidentsAnswer::default();
-    if !output.is_json() {
-        // Ignore errors, since an agent on a DPU host does not track incidents.
-        incidents = request_as(&args.state.state_dir, Command::Incidents)
-            .await
-            .unwrap_or_default();
-    }
-    // While ovnkube-node is starting, the agent reports faults as notes, not as incidents.
-    let startup_faults: Vec<_> = incidents
-        .not_seen
-        .values()
-        .filter(|note| note.contains(Fault::STARTUP_ADVICE))
-        .map(|note| &**note)
-        .collect();
+    let health = match args.wait {
+        Some(seconds) => health_after_wait(&status, seconds),
+        None => status.health(),
+    };
+    status.set("health", serde_json::to_value(&health)?);
     output.report(&status, |output| {
         let verbosity = if args.details {
             Verbosity::Detailed
         } else {
             Verbosity::Brief
         };
-        output.lines("", summary::lines(&status, &startup_faults, verbosity))?;
+        output.lines("", summary::lines(&status, &health, verbosity))?;
         if args.details {
             print_details(&status, output)?;
         }
-        match args.wait {
-            Some(_) if is_agent_healthy(&status) => writeln!(output, "the agent itself is healthy"),
-            Some(seconds) => writeln!(output, "the agent is not healthy after {seconds} s"),
-            None => Ok(()),
-        }
+        Ok(())
     })?;
-    let has_problems = match args.wait {
-        Some(_) => !is_agent_healthy(&status),
-        None => !problems.is_empty(),
-    };
-    Ok(Finding::found_if(has_problems))
+    Ok(Finding::found_if(health.level == Level::NotOk))
 }
 
-/// Describes the agent's current activity as a phrase that completes "the agent is ...".
-pub(super) fn activity(status: &AgentStatus) -> String {
-    if let Some((bridge, reason)) = status.suspended.first_key_value() {
-        return format!(
-            "suspended: it is not steering {bridge}, because it cannot mirror: {reason}"
-        );
+/// Returns the health as `--wait` judges it, so that the statement agrees with the exit code.
+fn health_after_wait(status: &AgentStatus, seconds: u64) -> Health<String> {
+    let mut health = status.health();
+    if !is_agent_healthy(status) {
+        health.level = Level::NotOk;
+        health.summary = format!("{}; it is not healthy after {seconds} s", health.summary);
+    } else if health.level == Level::NotOk {
+        health.level = Level::Warning;
+        health.summary.push_str(WAIT_IGNORES_INCIDENTS);
     }
-    let bridges = &status.steering;
-    let is_steered_by_others =
-        !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
-    let awaits_ovnkube = bridges.iter().any(|bridge| bridge.waits_for_manager);
-    let missing_port_incident = status
-        .incidents
-        .iter()
-        .find(|incident| incident.cause() == Cause::PortMissing);
-    let is_healing = status
-        .healing
-        .values()
-        .any(|bridge| bridge.state == healing::State::Active);
-
-    let phrase = if status.paused && status.steering_gate {
-        "paused until `neighsteer resume`"
-    } else if status.paused {
-        "observing, and paused until `neighsteer resume`"
-    } else if status.steering_gate && status.groups.is_empty() {
-        match missing_port_incident {
-            Some(incident) => return format!("not steering: {}", incident.issue.what),
-            None => "idle: there is nothing to steer",
-        }
-    } else if is_steered_by_others && is_healing {
-        "healing: another program steers every bridge"
-    } else if is_steered_by_others {
-        "observing: another program steers every bridge"
-    } else if !status.steering_gate && is_healing {
-        "healing, without steering"
-    } else if !status.steering_gate {
-        "observing"
-    } else if awaits_ovnkube {
-        "waiting for the flows of ovnkube-node"
-    } else if !status.settled {
-        "steering, but a bridge has not converged yet"
-    } else {
-        "steering and mirroring"
-    };
-    phrase.to_owned()
+    health
 }
 
 fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
@@ -225,22 +171,6 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
         )?;
     }
     output.lines("left out: ", &status.skipped)
-}
-
-fn heading(status: &AgentStatus) -> String {
-    // Older agents don't report their node name.
-    let node_clause = match &*status.node {
-        "" => String::new(),
-        node => format!(" on {node}"),
-    };
-    let mode_clause = match status.mode {
-        NodeMode::Full => String::new(),
-        mode => format!(", mode {mode}"),
-    };
-    format!(
-        "agent {}{node_clause} (pid {}{mode_clause})",
-        status.version, status.pid
-    )
 }
 
 /// Describes an interface's eBPF program. Returns `None` if attaching failed, since that is
@@ -403,7 +333,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cli::output::tests::printed;
+    use crate::{agent::api::health::activity, cli::output::tests::printed};
 
     const GATE_ON: bool = true;
     const GATE_OFF: bool = false;
@@ -445,7 +375,7 @@ mirror br-ex: GR_a has 1 binding for 1 follower; these routers have 2 MAC_Bindin
         for state in ["active", "starting", "off", "unavailable"] {
             let lookup = json!({ "state": state, "reason": "no table" });
             let status = parse_status(json!({ "shared_lookup": { "br-ex": lookup } }));
-            let text = summary::lines(&status, &[], Verbosity::Detailed).join("\n")
+            let text = summary::lines(&status, &status.health(), Verbosity::Detailed).join("\n")
                 + &printed(|output| print_details(&status, output));
             assert!(text.contains("no table"), "{text}");
             for phrase in ["warning: ", "may wait a second"] {
@@ -536,7 +466,7 @@ mirror br-ex: GR_a has 1 binding for 1 follower; these routers have 2 MAC_Bindin
             let mut status = json!({ "settled": true });
             status[field] = value;
             assert_eq!(
-                is_agent_healthy(&parse_status(status)),
+                health_after_wait(&parse_status(status), 0).level != Level::NotOk,
                 is_healthy,
                 "{field}"
             );

@@ -2,19 +2,19 @@
 //! any problems and how to fix them.
 //!
 //! A bridge's "verdict" says whether it needs steering: `Yes`, `No`, or already `Steered`. The
-//! agent reports it as a [`Need`], along with its reasons and the recommended next [`Step`].
+//! agent reports it as a [`Need`], along with its reasons and the recommended next step.
 
-use neighsteer_contract::need::{Answer, Need, Step};
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_contract::{
+    health::{Health, Kind, Level},
+    need::{Answer, Need},
+};
 
-use super::{activity, describe_lookup, heading};
 use crate::{
     agent::{
-        api::{agent_status::AgentStatus, problems::problems},
+        api::{agent_status::AgentStatus, health::next_step},
         healing,
     },
     plural::count,
-    scans::RATE,
 };
 
 /// Maximum number of incidents to list without `--details`.
@@ -27,37 +27,15 @@ pub(super) enum Verbosity {
     Detailed,
 }
 
-/// Formats the summary. `startup_faults` are faults that have not been raised as incidents yet
-/// because ovnkube-node is still starting.
 pub(super) fn lines(
     status: &AgentStatus,
-    startup_faults: &[&str],
+    health: &Health<String>,
     verbosity: Verbosity,
 ) -> Vec<String> {
     let show_details = verbosity == Verbosity::Detailed;
-    let faults = fault_lines(status, show_details);
-    let mut warnings = warning_lines(status);
-    warnings.extend(
-        startup_faults
-            .iter()
-            .map(|fault| format!("warning: {fault}")),
-    );
-    let health = if !faults.is_empty() {
-        "NOT OK"
-    } else if !warnings.is_empty() {
-        "WARNING"
-    } else {
-        "OK"
-    };
-    let mut lines = vec![format!(
-        "{health}: {} is {}",
-        heading(status),
-        activity(status)
-    )];
+    let mut lines = health_lines(health, show_details);
     // Hide "is steered" when there are faults, since it could be mistaken for an all-clear.
-    let hides_steered = !faults.is_empty() && !show_details;
-    lines.extend(faults);
-    lines.extend(warnings);
+    let hides_steered = health.level == Level::NotOk && !show_details;
     for (bridge, need) in status.need.iter().flatten() {
         let is_listed_as_warning = need.answer == Answer::Yes;
         let is_hidden = hides_steered && need.answer == Answer::Steered;
@@ -100,101 +78,22 @@ pub(super) fn lines(
     lines
 }
 
-fn fault_lines(status: &AgentStatus, show_details: bool) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut has_advice = !status.incidents.is_empty();
-    for problem in problems(status)
-        .iter()
-        .filter(|problem| !problem.is_incident)
-    {
-        lines.push(format!("problem: {}", problem.found));
-        if let Some(advice) = &problem.advice {
-            lines.push(format!("  to do: {advice}"));
-            has_advice = true;
+fn health_lines(health: &Health<String>, show_details: bool) -> Vec<String> {
+    let mut lines = vec![health.to_string()];
+    let mut incidents = 0;
+    for item in &health.items.kept {
+        if !show_details && matches!(item.kind, Kind::CriticalIncident | Kind::Incident) {
+            incidents += 1;
+            if incidents > MAX_INCIDENTS {
+                continue;
+            }
         }
+        lines.push(item.to_string());
+        lines.extend(item.details.iter().map(|detail| format!("  {detail}")));
     }
-    if !lines.is_empty() && !has_advice {
-        lines.push(
-            "  to do: run `neighsteer doctor`, which checks each daemon and bridge".to_owned(),
-        );
-    }
-
-    let max_listed = if show_details {
-        usize::MAX
-    } else {
-        MAX_INCIDENTS
-    };
-    for incident in status.incidents.iter().take(max_listed) {
-        let issue = &incident.issue;
-        lines.push(format!("incident: {} ({})", issue.what, issue.cause));
-        lines.push(format!("  effect: {}", issue.effect));
-        lines.push(format!("  to do: {}", issue.advice));
-    }
-    let more = status.incidents.len().saturating_sub(max_listed);
-    if more > 0 {
-        lines.push(format!(
-            "{}: see `neighsteer incidents`",
-            count(more, "more incident")
-        ));
-    }
-    lines
-}
-
-/// Formats the warnings, which do not change the exit code.
-fn warning_lines(status: &AgentStatus) -> Vec<String> {
-    let mut lines = Vec::new();
-    if let Some(error) = &status.reload_error {
-        lines.push(format!(
-            "warning: the last reload was refused, so the earlier settings apply: {error}"
-        ));
-        lines.push("  to do: correct that, and reload again".to_owned());
-    }
-    for (bridge, need) in status.need.iter().flatten() {
-        if need.answer == Answer::Yes {
-            lines.push(format!("warning: {bridge} {}", need.summary));
-            lines.extend(explanation(status, bridge, need, Verbosity::Detailed));
-        }
-    }
-    for (bridge, resubmits) in status.resubmits.iter().flatten() {
-        // Once the limit is exceeded, the advice appears in an incident instead.
-        if let Some(advice) = &resubmits.advice
-            && resubmits.is_near_limit()
-        {
-            lines.push(format!(
-                "warning: bridge {bridge} is near the resubmit limit; to do: {advice}"
-            ));
-        }
-    }
-    for group in &status.groups {
-        if let Some(reason) = &group.not_counted
-            && !group.cannot_be_counted()
-        {
-            lines.push(format!(
-                "warning: frames of {} are not counted: {reason}",
-                group.bridge
-            ));
-        }
-    }
-    for (bridge, mirror) in &status.mirror {
-        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            lines.push(format!(
-                "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
-            ));
-        }
-    }
-    for (bridge, lookup) in status.shared_lookup.iter().flatten() {
-        if lookup.state == State::Unavailable {
-            lines.push(format!(
-                "warning: bridge {bridge}: {}",
-                describe_lookup(lookup)
-            ));
-        }
-    }
-    for router in &status.limited_routers {
-        lines.push(format!(
-            "limited: {router} has sent too many unanswered ARP requests, and is limited to \
-             {RATE} per second"
-        ));
+    if incidents > MAX_INCIDENTS {
+        let more = count(incidents - MAX_INCIDENTS, "more incident");
+        lines.push(format!("{more}: see `neighsteer incidents`"));
     }
     lines
 }
@@ -218,27 +117,7 @@ fn explanation(
         .take(max_listed)
         .map(|reason| format!("  {reason}"))
         .collect();
-    let healing = status.healing.get(bridge).map(|healing| healing.state);
-    if need.step == Step::Heal && healing == Some(healing::State::Active) {
-        lines.push("  the agent is already healing".to_owned());
-        return lines;
-    }
-    if matches!(need.step, Step::Nothing | Step::Unknown) && need.answer != Answer::Yes {
-        return lines;
-    }
-    let needs_healing = need.step == Step::Heal && !status.heal_needs_steering.contains(bridge);
-    let advice = if status.suspended.contains_key(bridge) {
-        "fix the problem above, for which steering is suspended"
-    } else if status.should_steer() {
-        "see `neighsteer audit` for why the agent does not steer it"
-    } else if status.paused && (status.steering_gate || needs_healing) {
-        "run `neighsteer resume`"
-    } else if needs_healing {
-        "start the agent with --heal"
-    } else {
-        "start the agent with --steer"
-    };
-    lines.push(format!("  to do: {advice}"));
+    lines.extend(next_step(status, bridge, need).map(|step| format!("  {step}")));
     lines
 }
 
@@ -246,7 +125,11 @@ fn explanation(
 mod tests {
     use serde_json::json;
 
-    use super::{super::tests::parse_status, Verbosity, lines};
+    use super::{super::tests::parse_status, AgentStatus, Verbosity};
+
+    fn lines(status: &AgentStatus, verbosity: Verbosity) -> Vec<String> {
+        super::lines(status, &status.health(), verbosity)
+    }
 
     #[test]
     fn healthy_node_prints_three_lines() {
@@ -256,7 +139,7 @@ mod tests {
             "need": { "br-ex": { "answer": "steered", "summary": "is steered", "reasons": ["some reason"] } },
         }));
         assert_eq!(
-            lines(&status, &[], Verbosity::Brief),
+            lines(&status, Verbosity::Brief),
             [
                 "OK: agent 1.0.0 on a (pid 7) is steering and mirroring",
                 "verdict: br-ex is steered",
@@ -272,12 +155,12 @@ mod tests {
             "incidents": [{}],
         }));
         assert!(
-            !lines(&status, &[], Verbosity::Brief)
+            !lines(&status, Verbosity::Brief)
                 .concat()
                 .contains("is steered")
         );
         assert!(
-            lines(&status, &[], Verbosity::Detailed)
+            lines(&status, Verbosity::Detailed)
                 .concat()
                 .contains("is steered")
         );
@@ -291,9 +174,7 @@ mod tests {
                 "healing": { "br-ex": { "state": state } },
             }));
             assert_eq!(
-                lines(&status, &[], Verbosity::Brief)
-                    .concat()
-                    .contains("--heal"),
+                lines(&status, Verbosity::Brief).concat().contains("--heal"),
                 has_advice
             );
         }
@@ -311,7 +192,7 @@ mod tests {
             for (name, value) in changes.as_object().unwrap() {
                 status[name] = value.clone();
             }
-            lines(&parse_status(status), &[], Verbosity::Brief).join("\n")
+            lines(&parse_status(status), Verbosity::Brief).join("\n")
         };
         let text = summary(json!({}));
         assert!(text.starts_with("NOT OK"), "{text}");
@@ -338,18 +219,17 @@ mod tests {
     #[test]
     fn summary_escalates_and_fits_on_one_screen() {
         let starting = lines(
-            &parse_status(json!({})),
-            &["startup fault"],
+            &parse_status(json!({ "startup_faults": ["a port is missing"] })),
             Verbosity::Brief,
         );
         assert!(starting[0].starts_with("WARNING: "));
 
         let mut status = json!({ "need": { "br-ex": { "answer": "yes" } } });
-        let needs_steering = lines(&parse_status(status.clone()), &[], Verbosity::Brief);
+        let needs_steering = lines(&parse_status(status.clone()), Verbosity::Brief);
         assert!(needs_steering[0].starts_with("WARNING: "));
 
         status["incidents"] = vec![json!({}); 50].into();
-        let with_incidents = lines(&parse_status(status), &[], Verbosity::Brief);
+        let with_incidents = lines(&parse_status(status), Verbosity::Brief);
         assert!(with_incidents[0].starts_with("NOT OK: "));
         assert!(with_incidents[1].starts_with("incident: "));
         let screen_height = 24;
@@ -362,8 +242,9 @@ mod tests {
             "steering_gate": true, "suspended": { "br-ex": "no lock" }, "groups": [{}],
             "need": { "br-ex": { "answer": "yes" } },
         }));
-        let lines = lines(&status, &[], Verbosity::Brief);
+        let lines = lines(&status, Verbosity::Brief);
         assert!(lines[0].contains("is suspended") && lines[0].ends_with("no lock"));
+        assert_eq!(lines.concat().matches("no lock").count(), 1, "{lines:?}");
         assert!(!lines.concat().contains("audit"), "{lines:?}");
     }
 }
