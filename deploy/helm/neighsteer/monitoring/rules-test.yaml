@@ -140,6 +140,40 @@ tests:
               summary: "b: br-ex needs steering"
               description: Networks of this node can miss a failover or a new neighbour. `neighsteer status` on the node says why.
               runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerneedssteering"
+  - interval: 1m
+    input_series:
+      - series: 'neighsteer_paused{instance="a"}'
+        values: 1x60
+      - series: 'neighsteer_paused{instance="b"}'
+        values: 1x3 0x57
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: NeighsteerPaused
+      - eval_time: 1h
+        alertname: NeighsteerPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "a: the agent is paused"
+              description: The agent neither steers nor heals until `neighsteer resume`.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerpaused"
+  - interval: 1m
+    input_series:
+      - series: 'neighsteer_reload_refused{instance="a"}'
+        values: 1x60
+      - series: 'neighsteer_reload_refused{instance="b"}'
+        values: 1x3 0x57
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: NeighsteerReloadRefused
+      - eval_time: 5m
+        alertname: NeighsteerReloadRefused
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "a: the agent has refused its new settings"
+              description: The earlier settings apply, and a restart may fail. `neighsteer status` on the node says why.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerreloadrefused"
   # A healthy node fires nothing, even if its database restarts and it repairs a MAC.
   - interval: 1m
     input_series:

@@ -68,6 +68,24 @@ groups:
           summary: "{{ or $labels.node $labels.instance }}: {{ $labels.bridge }} needs steering"
           description: Networks of this node can miss a failover or a new neighbour. `neighsteer status` on the node says why.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerneedssteering"
+      - alert: NeighsteerPaused
+        expr: neighsteer_paused == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.node $labels.instance }}: the agent is paused"
+          description: The agent neither steers nor heals until `neighsteer resume`.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerpaused"
+      - alert: NeighsteerReloadRefused
+        expr: neighsteer_reload_refused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.node $labels.instance }}: the agent has refused its new settings"
+          description: The earlier settings apply, and a restart may fail. `neighsteer status` on the node says why.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerreloadrefused"
       - alert: NeighsteerNotConverged
         expr: neighsteer_converged == 0
         for: 5m

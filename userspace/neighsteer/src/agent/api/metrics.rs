@@ -68,6 +68,16 @@ const SUSPENDED: Metric = gauge(
     &["bridge"],
     "1 while steering is suspended because the agent cannot mirror",
 );
+const PAUSED: Metric = gauge(
+    "neighsteer_paused",
+    &[],
+    "1 from `neighsteer pause` until `neighsteer resume`",
+);
+const RELOAD_REFUSED: Metric = gauge(
+    "neighsteer_reload_refused",
+    &[],
+    "1 if the last reload was refused, so that the earlier settings apply",
+);
 const CONVERGED: Metric = gauge(
     "neighsteer_converged",
     &["bridge"],
@@ -286,6 +296,8 @@ pub const METRICS: &[Metric] = &[
     HEALING_REPAIRS,
     HEALING_FRAMES,
     SUSPENDED,
+    PAUSED,
+    RELOAD_REFUSED,
 ];
 
 /// One series, as `(label values, value)`.
@@ -302,6 +314,8 @@ impl Samples {
     pub(crate) fn from_status(status: &AgentStatus) -> Self {
         let mut samples = Self::default();
         samples.add(BUILD_INFO, [status.version, status.mode.word()], 1.0);
+        samples.add(PAUSED, [], f64::from(status.paused));
+        samples.add(RELOAD_REFUSED, [], f64::from(status.reload_error.is_some()));
         for datapath in &status.datapath {
             let is_attached = f64::from(datapath.mode.is_some());
             samples.add(ATTACHED, [&datapath.interface], is_attached);
@@ -540,6 +554,21 @@ neighsteer_incidents{cause=\"scan\"} 0.0
         let names: std::collections::BTreeSet<_> =
             METRICS.iter().map(|metric| metric.name).collect();
         assert_eq!(names.len(), METRICS.len());
+    }
+
+    #[test]
+    fn pause_and_refused_reload_have_gauges() {
+        for (paused, reload_error, value) in [(false, None, 0), (true, Some(String::new()), 1)] {
+            let status = AgentStatus {
+                paused,
+                reload_error,
+                ..AgentStatus::default()
+            };
+            let text = Samples::from_status(&status).text().unwrap();
+            for name in [PAUSED.name, RELOAD_REFUSED.name] {
+                assert!(text.contains(&format!("\n{name} {value}")), "{text}");
+            }
+        }
     }
 
     #[test]
