@@ -1114,6 +1114,26 @@ spec:
       for: 15m
       labels:
         severity: warning
+    - alert: NeighsteerPaused
+      annotations:
+        description: The agent neither steers nor heals until `neighsteer resume`.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerpaused
+        summary: '{{ or $labels.node $labels.instance }}: the agent is paused'
+      expr: neighsteer_paused == 1
+      for: 1h
+      labels:
+        severity: warning
+    - alert: NeighsteerReloadRefused
+      annotations:
+        description: The earlier settings apply, and a restart may fail. `neighsteer
+          status` on the node says why.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerreloadrefused
+        summary: '{{ or $labels.node $labels.instance }}: the agent has refused its
+          new settings'
+      expr: neighsteer_reload_refused == 1
+      for: 5m
+      labels:
+        severity: warning
     - alert: NeighsteerNotConverged
       annotations:
         description: '`neighsteer status` on the node says why.'

@@ -274,6 +274,10 @@ rules:
   - apiGroups: [""]
     resources: ["pods"]
     verbs: ["list"]
+  # `status --wait` waits for nodes that a rollout has not reached yet.
+  - apiGroups: ["apps"]
+    resources: ["daemonsets"]
+    verbs: ["list"]
   # The agent's HTTP port only reads. A WebSocket begins with a GET, and newer API servers also require `create`.
   - apiGroups: [""]
     resources: ["pods/portforward"]
