@@ -564,9 +564,9 @@ neighsteer_incidents{cause=\"scan\"} 0.0
                 reload_error,
                 ..AgentStatus::default()
             };
-            let text = Samples::from_status(&status).text().unwrap();
+            let samples = Samples::from_status(&status);
             for name in [PAUSED.name, RELOAD_REFUSED.name] {
-                assert!(text.contains(&format!("\n{name} {value}")), "{text}");
+                assert_eq!(samples.0[name], [(Vec::new(), f64::from(value))]);
             }
         }
     }
