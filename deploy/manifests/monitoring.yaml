@@ -1055,7 +1055,7 @@ spec:
           $labels.cause }}
         summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }} of a next
           hop'
-      expr: neighsteer_next_hop_incidents{cause!="silent-host"} > 0
+      expr: neighsteer_next_hop_incidents > 0
       for: 1m
       labels:
         severity: critical

@@ -11,6 +11,7 @@ mod ordinary;
 mod other_mirror;
 mod resubmit_limit;
 mod services;
+mod serving;
 mod sharing;
 mod silent;
 mod suspects;

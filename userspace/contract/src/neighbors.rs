@@ -146,6 +146,15 @@ pub struct Record {
     pub current: BTreeSet<Mac>,
     /// MACs that replied to the same request. Empty unless the address is duplicated.
     pub duplicates: BTreeSet<Mac>,
+    /// MACs that answer this node's IP traffic. For a next hop, routed traffic decides.
+    pub serving: BTreeSet<Mac>,
+    /// MACs that this node has sent IP packets to for 2 s or more, with nothing coming back.
+    pub silent: BTreeSet<Mac>,
+    /// The `silent` MACs from which the agent has never seen a packet come back.
+    pub never_answered: BTreeSet<Mac>,
+    /// If no MAC serves: the one that did until the traffic went to a silent MAC. `None` if that
+    /// MAC has announced an address other than a next hop, because such a move may be intended.
+    pub previous: Option<Mac>,
 }
 
 /// A user-supplied filter that selects neighbours by IP address or MAC.

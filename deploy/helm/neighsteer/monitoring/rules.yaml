@@ -12,7 +12,7 @@ groups:
           description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerNextHopFails
-        expr: neighsteer_next_hop_incidents{cause!="silent-host"} > 0
+        expr: neighsteer_next_hop_incidents > 0
         for: 1m
         labels:
           severity: critical

@@ -295,7 +295,7 @@ pub(crate) mod monitor {
         #[deprecated = "the agent drives the monitor itself"]
         #[must_use]
         pub fn list(&self, view: AgentView<'_>) -> Vec<ListedNeighbour> {
-            self.entries(view)
+            self.entries(view, &|_, _| None)
                 .into_iter()
                 .map(|entry| entry.listed)
                 .collect()
@@ -318,7 +318,7 @@ pub(crate) mod monitor {
         /// ended, subject to the log's rate limit.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn take(&mut self, reading: Reading, view: AgentView<'_>) -> Vec<Incident> {
-            self.apply_counters(reading, view)
+            self.apply_counters(reading, view, &|_, _| None)
                 .into_iter()
                 .map(Into::into)
                 .collect()

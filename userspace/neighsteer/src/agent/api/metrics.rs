@@ -141,7 +141,7 @@ pub(crate) const INCIDENTS_OPENED: Metric = counter(
 pub(crate) const NEXT_HOP_INCIDENTS: Metric = gauge(
     "neighsteer_next_hop_incidents",
     &["cause"],
-    "Open incidents that are about a next hop of the gateway routers",
+    "Open incidents that put the traffic through a next hop of the gateway routers at risk",
 );
 const BINDINGS: Metric = gauge(
     "neighsteer_bindings",

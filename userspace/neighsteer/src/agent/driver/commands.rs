@@ -48,7 +48,7 @@ impl Driver {
                 };
                 let neighbours: Vec<_> = self
                     .monitor
-                    .entries(view)
+                    .entries(view, &|bridge, path| self.healers.traffic(bridge, path))
                     .into_iter()
                     .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
                     .collect();

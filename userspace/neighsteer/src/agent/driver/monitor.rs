@@ -49,6 +49,7 @@ impl Driver {
             &self.routing,
             southbound,
             mode_for_bridge,
+            &|bridge, path| self.healers.traffic(bridge, path),
         );
 
         if let (Some(reporter), Some(nodes)) = (&self.event_reporter, &self.nodes)

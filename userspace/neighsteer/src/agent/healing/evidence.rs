@@ -76,7 +76,6 @@ impl Evidence {
         &mut self,
         group: &BridgeGroup,
         attachments: &Attachments,
-        track_neighbours: bool,
     ) -> Result<(), String> {
         self.tracks_paths = false;
         let maps = attachments.path_maps(group);
@@ -101,7 +100,9 @@ impl Evidence {
             let result = match blind_spot {
                 // Return traffic would be missed, so track neither subnets nor neighbours.
                 Some(_) => paths.get_mut().track(&[], /* track_neighbours */ false),
-                None => paths.get_mut().track(&subnets(group), track_neighbours),
+                None => paths
+                    .get_mut()
+                    .track(&subnets(group), /* track_neighbours */ true),
             };
             result.map_err(|error| format_error_chain(&error))?;
         }

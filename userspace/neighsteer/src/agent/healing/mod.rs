@@ -19,7 +19,7 @@ use std::{
 
 use neighsteer_ovn::{
     healing::{Assignments, ForeignSource, Healer, Repair, SendResult},
-    neighbours::{Event, NeighbourTable, Update},
+    neighbours::{Event, NeighbourTable, Path, Traffic, Update},
 };
 use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
 
@@ -175,10 +175,7 @@ impl Healers {
                 });
 
             // If this fails, the error explains why the uplink gives no evidence.
-            let reason = bridge
-                .evidence
-                .sync_maps(group, attachments, desired_state == State::Active)
-                .err();
+            let reason = bridge.evidence.sync_maps(group, attachments).err();
             let can_heal = reason.is_none() || is_steered(&group.bridge);
             let state = if desired_state == State::Active && !can_heal {
                 State::Unavailable
@@ -203,6 +200,11 @@ impl Healers {
             bridge.status.reason = reason;
             bridge.run_at = Some(IMMEDIATELY);
         }
+    }
+
+    /// Returns the traffic on a bridge's path, or `None` if the uplink gives no evidence.
+    pub(crate) fn traffic(&self, bridge: &str, path: Path) -> Option<Traffic> {
+        self.bridges.get(bridge)?.evidence.traffic(path)
     }
 
     /// Returns a bridge's neighbour table.

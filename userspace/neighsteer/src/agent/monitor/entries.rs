@@ -1,7 +1,7 @@
 //! Builds the neighbour list returned by the agent's API.
 
-use super::{AgentView, NeighbourMonitor};
-use crate::diagnosis::incidents::{Bindings, ListedNeighbour, Record};
+use super::{AgentView, NeighbourMonitor, ReadPath};
+use crate::diagnosis::incidents::{Bindings, IpTraffic, ListedNeighbour, Record};
 
 /// Everything the agent has recorded about a neighbour.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) struct Entry {
 impl NeighbourMonitor {
     /// Lists the neighbours on all bridges. An address is included if a host claims it or a router
     /// has a binding for it.
-    pub(crate) fn entries(&self, agent: AgentView<'_>) -> Vec<Entry> {
+    pub(crate) fn entries(&self, agent: AgentView<'_>, read_path: ReadPath<'_>) -> Vec<Entry> {
         let mut entries = Vec::new();
         for inspection in self.inspections(agent) {
             let group = inspection.evidence.group;
@@ -29,7 +29,9 @@ impl NeighbourMonitor {
             let routers_not_read = inspection
                 .bindings
                 .map_or(routers, Bindings::routers_not_read);
-            for (listed, record) in inspection.records(&bridge.destinations) {
+            let read_path = |path| read_path(&group.bridge, path);
+            let traffic = IpTraffic::new(&read_path, &bridge.destinations, &bridge.gateway);
+            for (listed, record) in inspection.records(&bridge.destinations, &traffic) {
                 entries.push(Entry {
                     listed,
                     routers_not_read,

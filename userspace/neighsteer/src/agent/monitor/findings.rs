@@ -9,13 +9,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use neighsteer_ovn::node_checks::{Input, Read, Unchecked};
 
 use super::{
-    AgentView, NeighbourMonitor, Reading, bindings, bridge::ReadingTime, counters::millis_from_ns,
-    services,
+    AgentView, NeighbourMonitor, ReadPath, Reading, bindings, bridge::ReadingTime,
+    counters::millis_from_ns, services,
 };
 use crate::{
     agent::bindings::node_ips::NodeBindings,
     datapath::Hook,
-    diagnosis::incidents::{Bindings, BlindSpot, Diagnosis, Finding, Incident, RowCounts},
+    diagnosis::incidents::{
+        Bindings, BlindSpot, Diagnosis, Finding, Incident, IpTraffic, RowCounts,
+    },
     plan::ServiceScope,
     time::{Millis, Now},
 };
@@ -27,6 +29,7 @@ impl NeighbourMonitor {
         &mut self,
         reading: Reading,
         agent: AgentView<'_>,
+        read_path: ReadPath<'_>,
     ) -> Vec<Incident> {
         let read_at = millis_from_ns(reading.now_ns);
         let now = self.clock.now();
@@ -92,7 +95,7 @@ impl NeighbourMonitor {
             })
             .collect();
 
-        findings.extend(self.diagnose_bridges(agent));
+        findings.extend(self.diagnose_bridges(agent, read_path));
         self.hold_back_for_healing(&mut findings, now.at);
 
         // Check for drops on OVN's meters, and for too many MAC bindings.
@@ -149,7 +152,7 @@ impl NeighbourMonitor {
     }
 
     /// Returns every bridge's findings, including earlier ones for neighbours that are still silent.
-    fn diagnose_bridges(&mut self, agent: AgentView<'_>) -> Vec<Finding> {
+    fn diagnose_bridges(&mut self, agent: AgentView<'_>, read_path: ReadPath<'_>) -> Vec<Finding> {
         let mut findings = Vec::new();
         let mut previous = std::mem::take(&mut self.unrepaired);
         let mut unrepaired = BTreeMap::new();
@@ -160,12 +163,15 @@ impl NeighbourMonitor {
             inspection.evidence.nodes = agent.nodes.and_then(|nodes| nodes.confirmed(bridge));
             inspection
                 .ignore_nodes_without_static_bindings(agent.nodes.and_then(NodeBindings::strategy));
-            let mut bridge_findings = inspection.diagnose();
+            let Some(state) = self.bridges.get(bridge) else {
+                continue;
+            };
+            let read_path = |path| read_path(bridge, path);
+            let traffic = IpTraffic::new(&read_path, &state.destinations, &state.gateway);
+            let mut bridge_findings = inspection.diagnose_with(&traffic);
             // Keep a silent neighbour's finding until it answers again. Skip this if some of the
             // bridge's traffic is invisible to us (a blind spot), since we could miss the answer.
-            if let Some(state) = self.bridges.get(bridge)
-                && state.blind_spot.is_none()
-            {
+            if state.blind_spot.is_none() {
                 let mut silent_neighbours = previous.remove(bridge).unwrap_or_default();
                 silent_neighbours.carry_over(
                     &inspection,

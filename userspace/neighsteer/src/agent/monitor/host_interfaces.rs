@@ -83,6 +83,11 @@ impl Host {
         ports: impl Iterator<Item = &'a Arc<str>>,
     ) -> HostInterfaces {
         let mut host = HostInterfaces::default();
+        let ports: Vec<_> = ports.collect();
+        for name in ports.iter().map(|name| &***name).chain([bridge]) {
+            host.on_bridge_and_ports
+                .insert(name.to_owned(), self.addresses(name));
+        }
         let shares_subnet = |other: &Prefix| {
             other.address.is_ipv4() && self.networks(bridge).any(|own| own.contains(other.address))
         };
@@ -115,6 +120,7 @@ impl Host {
         let may_have_vlans = fs::exists("/proc/thread-self/net/vlan").unwrap_or(true);
         if may_have_vlans {
             let ports_by_index: BTreeMap<_, _> = ports
+                .into_iter()
                 .filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)))
                 .collect();
             let vlans = netlink::vlans()

@@ -28,7 +28,10 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
+use neighsteer_ovn::{
+    neighbours::{Path, Traffic},
+    node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
+};
 
 use self::{
     bridge::{Bridge, Rates},
@@ -88,6 +91,9 @@ pub struct AgentView<'a> {
     /// static bindings.
     pub nodes: Option<&'a NodeBindings>,
 }
+
+/// Reads the traffic on a path of the named bridge. Gives `None` if its uplink has no evidence.
+type ReadPath<'a> = &'a dyn Fn(&str, Path) -> Option<Traffic>;
 
 /// The result of an [update](NeighbourMonitor::update).
 #[derive(Debug, Default)]
@@ -197,6 +203,7 @@ impl NeighbourMonitor {
         routing: &Routing,
         southbound_remotes: &[Remote],
         bridge_mode: impl Fn(&str) -> AgentMode,
+        read_path: ReadPath<'_>,
     ) -> Update {
         let mut update = Update::default();
         match self.pending.take() {
@@ -210,7 +217,7 @@ impl NeighbourMonitor {
             }
             Some(Pending::Poll(PollResult::Reading(counters))) => {
                 update.has_new_counters = true;
-                update.incidents = self.apply_counters(counters, agent);
+                update.incidents = self.apply_counters(counters, agent, read_path);
             }
             // `Tables` carries everything read from the switch: FDBs, meters and service addresses.
             Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),

@@ -21,10 +21,18 @@ impl NeighbourMonitor {
             samples.add(metrics::INCIDENTS, [&name], open_incidents().count() as f64);
             if matches!(
                 cause,
-                Cause::AddressDisputed | Cause::OldMac | Cause::NoAnswer | Cause::AnswerLost
+                Cause::AddressDisputed
+                    | Cause::OldMac
+                    | Cause::NoAnswer
+                    | Cause::AnswerLost
+                    | Cause::SilentHost
             ) {
                 let figures = open_incidents().filter_map(|incident| incident.figures.as_ref());
-                let next_hop_incidents = figures.filter(|figures| figures.is_next_hop).count();
+                // A silent next hop may be only a dead server behind it, unless its MAC has changed.
+                let next_hop_incidents = figures
+                    .filter(|figures| figures.is_next_hop && !figures.is_forwarding)
+                    .filter(|figures| cause != Cause::SilentHost || figures.previous_mac.is_some())
+                    .count();
                 samples.add(
                     metrics::NEXT_HOP_INCIDENTS,
                     [&name],

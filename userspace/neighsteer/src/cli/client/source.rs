@@ -1,7 +1,7 @@
 //! Lets commands read from either the live node or a recorded bundle through a single interface.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -253,16 +253,21 @@ impl Source {
 
     /// The host's addresses on the group's network.
     pub(crate) fn host_addresses(&self, group: &BridgeGroup) -> anyhow::Result<Vec<IpAddr>> {
-        let mut addresses = match self {
-            Self::Live { .. } => kernel::addresses(),
-            Self::Recorded { bundle, .. } => bundle.host()?.addresses,
-        };
+        let mut addresses = self.addresses_by_interface()?;
         let on_bridge = addresses.remove(&*group.bridge);
         let wanted = group.addresses_off_bridge();
         let off_bridge = addresses
             .into_values()
             .find(|own| own.iter().any(|ip| wanted.contains(ip)));
         Ok(off_bridge.or(on_bridge).unwrap_or_default())
+    }
+
+    /// The host's addresses on each interface.
+    pub(crate) fn addresses_by_interface(&self) -> anyhow::Result<BTreeMap<String, Vec<IpAddr>>> {
+        Ok(match self {
+            Self::Live { .. } => kernel::addresses(),
+            Self::Recorded { bundle, .. } => bundle.host()?.addresses,
+        })
     }
 
     /// Lists the kernel interfaces that are down or have no carrier.

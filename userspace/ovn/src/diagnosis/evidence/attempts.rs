@@ -140,7 +140,7 @@ impl Destinations {
         })
     }
 
-    fn answering_destinations(&self) -> impl Iterator<Item = &Destination> {
+    pub(super) fn answering_destinations(&self) -> impl Iterator<Item = &Destination> {
         self.entries.iter().filter(|entry| entry.is_answering())
     }
 

@@ -15,6 +15,7 @@ mod dispute;
 mod fdb_history;
 mod frame_counts;
 mod host_interfaces;
+mod ip_traffic;
 mod neighbor_table;
 mod neighbour;
 mod node_objects;
@@ -27,6 +28,7 @@ mod uplink_counts;
 pub(super) use self::{
     attempts::Answers,
     dispute::{Dispute, DisputeKind, RecentChanges},
+    ip_traffic::all_remote,
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
     request_table::{RETRY_MS, RequestHistory, RequestSeries},
@@ -38,7 +40,8 @@ pub use self::{
     claim::Claim,
     fdb_history::{FdbHistory, FdbSnapshot},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
-    host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
+    host_interfaces::{ArpResponder, HostInterfaces, HostTraffic, address_on_uplink},
+    ip_traffic::IpTraffic,
     neighbor_table::{FrameRate, NeighborTable},
     neighbour::Neighbour,
     own_addresses::OwnAddresses,

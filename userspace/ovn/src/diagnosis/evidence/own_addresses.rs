@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
-    Claim, HostInterfaces, NeighborTable, Neighbour,
+    Claim, HostInterfaces, NeighborTable, Neighbour, address_on_uplink,
     claim::RECENT_MS,
     node_objects::{NodeObjects, disagreements},
 };
@@ -75,7 +75,8 @@ impl OwnAddresses {
         self.node_objects = nodes
             .map(|(inventory, name)| NodeObjects::new(inventory, name, group))
             .unwrap_or_default();
-        let disagrees = !disagreements(group, gateway, &self.node_objects).is_empty();
+        let disagrees = !disagreements(group, gateway, &self.node_objects).is_empty()
+            || address_on_uplink(group, &self.interfaces.on_bridge_and_ports).is_some();
         if disagrees {
             self.disagreed_since.get_or_insert(now);
         } else {

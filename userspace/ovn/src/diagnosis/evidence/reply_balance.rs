@@ -190,9 +190,33 @@ impl OpenRequests {
             let macs: BTreeSet<_> = in_window.map(|(claim, _)| claim.mac).collect();
             macs.len() > 1
         };
-        if several_replied_within(REPLY_TIMEOUT_MS) {
+        // A later unicast probe moves `last_request` and one host's last reply. The time of a
+        // host's first frame still shows that two replies came together.
+        let new_repliers = || {
+            repliers
+                .clone()
+                .filter(|(claim, _)| claim.new_replies() > 0)
+        };
+        let first_reply =
+            |claim: &Claim| (claim.frames == [0, claim.new_replies(), 0]).then_some(claim.first);
+        let reply_times = || {
+            new_repliers().flat_map(|(claim, last)| {
+                first_reply(claim)
+                    .into_iter()
+                    .chain([last])
+                    .map(move |at| (claim.mac, at))
+            })
+        };
+        let have_replied_together = requests > 1
+            && reply_times().any(|(mac, at)| {
+                reply_times().any(|(other, other_at)| {
+                    other != mac && at.0.abs_diff(other_at.0) < KERNEL_REPLY_MS
+                })
+            });
+        if have_replied_together || several_replied_within(REPLY_TIMEOUT_MS) {
             ReplyPattern::SeveralPerRequest {
-                both_replied_at_once: several_replied_within(KERNEL_REPLY_MS),
+                both_replied_at_once: have_replied_together
+                    || several_replied_within(KERNEL_REPLY_MS),
             }
         } else {
             ReplyPattern::Unsolicited

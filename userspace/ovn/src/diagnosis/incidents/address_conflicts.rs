@@ -10,7 +10,8 @@ use std::{
 };
 
 use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::pluralise, other_interfaces,
+    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, finding::pluralise,
+    other_interfaces,
 };
 use crate::{
     base::text::names as join_names,
@@ -27,7 +28,7 @@ use crate::{
 const PROXY_ADDRESSES: usize = 3;
 
 impl Inspection<'_> {
-    pub(super) fn check_addresses(&self, findings: &mut Vec<Finding>) {
+    pub(super) fn check_addresses(&self, traffic: &IpTraffic<'_>, findings: &mut Vec<Finding>) {
         let table = self.neighbour_table();
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
@@ -62,16 +63,22 @@ impl Inspection<'_> {
                     if other_hosts.count() < 2 && own.has_given_up(address, neighbour) {
                         continue;
                     }
-                    findings.push(self.address_disputed_finding(
+                    let mut finding = self.address_disputed_finding(
                         address,
                         dispute.macs.clone(),
                         Some(dispute),
                         &disputes_by_mac,
-                    ));
+                    );
+                    let macs = self.serving_macs(address, bindings.as_ref(), traffic);
+                    finding.diagnosis.what.push_str(&macs.clause());
+                    findings.push(finding);
                 }
-                Role::NextHop | Role::Neighbor => {
-                    findings.extend(self.check_old_mac(address, neighbour, bindings.as_ref()))
-                }
+                Role::NextHop | Role::Neighbor => findings.extend(self.check_old_mac(
+                    address,
+                    neighbour,
+                    bindings.as_ref(),
+                    traffic,
+                )),
                 // Routers never need bindings for these addresses, and every node sends its OVN
                 // probes from the masquerade addresses.
                 Role::Masquerade | Role::NoHost | Role::Remote => {}

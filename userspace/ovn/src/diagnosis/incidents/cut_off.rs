@@ -25,6 +25,13 @@ impl Inspection<'_> {
             return;
         };
 
+        let mut figures = findings
+            .iter()
+            .filter_map(|finding| finding.figures.as_ref());
+        if figures.any(|figures| figures.is_forwarding) {
+            return;
+        }
+
         // A `scan` finding appears one poll of the eBPF counters earlier than `no-answer`, so hold
         // it back while it is too soon to know whether a next hop will answer.
         let may_still_answer = |hop| {

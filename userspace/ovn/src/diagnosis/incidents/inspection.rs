@@ -8,8 +8,9 @@ use std::{
 };
 
 use super::{
-    Affected, Attempts, Bindings, Cause, Diagnosis, FdbHistory, Finding, NeighborTable, Neighbour,
-    OwnAddresses, RequestTable, VlanAddress, merge_findings::merge_by_cause,
+    Affected, Attempts, Bindings, Cause, Destinations, Diagnosis, FdbHistory, Finding, IpTraffic,
+    NeighborTable, Neighbour, OwnAddresses, RequestTable, VlanAddress,
+    merge_findings::merge_by_cause,
 };
 use crate::{
     base::time::{Millis, Now},
@@ -165,16 +166,27 @@ impl<'a> Inspection<'a> {
         self.own
     }
 
-    /// Runs the detectors and returns the bridge's current findings.
+    /// Like [`diagnose_with`](Self::diagnose_with), for an uplink whose paths are not known.
     #[must_use]
     #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
+        self.diagnose_with(&IpTraffic::new(
+            &|_| None,
+            &Destinations::default(),
+            self.gateway,
+        ))
+    }
+
+    /// Runs the detectors and returns the bridge's current findings.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn diagnose_with(&self, traffic: &IpTraffic<'_>) -> Vec<Finding> {
         let mut findings: Vec<_> = self.check_flood().into_iter().collect();
         findings.extend(self.check_lookup_limit());
         self.check_fdb(&mut findings);
-        self.check_addresses(&mut findings);
-        self.check_resolution(&mut findings);
-        self.check_silent_hosts(&mut findings);
+        self.check_addresses(traffic, &mut findings);
+        self.check_resolution(traffic, &mut findings);
+        self.check_silent_hosts(traffic, &mut findings);
 
         // These checks also replace or merge earlier findings, so their order matters.
         self.check_foreign_sources(&mut findings);

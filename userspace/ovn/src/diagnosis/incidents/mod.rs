@@ -29,6 +29,7 @@ mod old_mac;
 mod other_interfaces;
 mod rate_limit;
 mod scan;
+mod serving_macs;
 mod silent_host;
 #[cfg(test)]
 mod tests;
@@ -58,7 +59,7 @@ pub use self::{
 #[doc(hidden)]
 pub use super::evidence::{
     ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostInterfaces, HostTraffic,
-    ProbeReplies,
+    IpTraffic, ProbeReplies, address_on_uplink,
 };
 pub use super::evidence::{
     Attempts, BindingTable, Bindings, Claim, FdbHistory, FdbKey, FdbSnapshot, InterfaceSenders,

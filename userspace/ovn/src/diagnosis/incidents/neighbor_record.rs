@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 pub use neighsteer_contract::neighbors::Record;
 
-use super::{Inspection, ListedNeighbour};
+use super::{Inspection, IpTraffic, ListedNeighbour};
 use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKind, VlanAddress};
 
 impl Inspection<'_> {
@@ -13,11 +13,21 @@ impl Inspection<'_> {
     /// answered ARP, NDP, TCP SYNs and pings.
     #[doc(hidden)]
     #[must_use]
-    pub fn records(&self, destinations: &Destinations) -> Vec<(ListedNeighbour, Record)> {
+    pub fn records(
+        &self,
+        destinations: &Destinations,
+        traffic: &IpTraffic<'_>,
+    ) -> Vec<(ListedNeighbour, Record)> {
         let answers = destinations.answers(self.gateway);
         let rows = self.bindings.map(super::Bindings::index);
         let with_record = |listed: ListedNeighbour| {
-            let record = self.record(listed.vlan, listed.address, rows.as_ref(), &answers);
+            let record = self.record(
+                listed.vlan,
+                listed.address,
+                rows.as_ref(),
+                &answers,
+                traffic,
+            );
             (listed, record)
         };
         self.list().into_iter().map(with_record).collect()
@@ -29,10 +39,25 @@ impl Inspection<'_> {
         address: IpAddr,
         rows: Option<&BindingIndex<'_>>,
         answers: &Answers,
+        traffic: &IpTraffic<'_>,
     ) -> Record {
         let now = self.now;
         let mut record = Record::default();
         if vlan == self.gateway.vlan() {
+            let macs = self.serving_macs(address, rows, traffic);
+            record.serving = macs.serving.keys().copied().collect();
+            record.silent = macs.silent.keys().copied().collect();
+            let never_answered = macs.silent.iter().filter(|(_, path)| path.answers == 0);
+            record.never_answered = never_answered.map(|(mac, _)| *mac).collect();
+            // Overruling an announcement could send a database's writes to its former primary.
+            record.previous = macs.previous.filter(|previous| {
+                let announcements = self
+                    .claims(address)
+                    .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)));
+                self.is_next_hop(address)
+                    || announcements.max().is_none_or(|(_, mac)| mac == *previous)
+            });
+
             // The MACs that the routers send to, and how many packets went unanswered.
             let rows = rows.into_iter().flat_map(|rows| rows.macs(address));
             record.shared_lookup = self.shared_mac(address);

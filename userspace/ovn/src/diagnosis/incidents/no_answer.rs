@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
-    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable,
+    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, Neighbour, RequestTable,
     finding::pluralise,
 };
 use crate::{
@@ -66,7 +66,7 @@ impl Inspection<'_> {
     }
 
     /// Adds the `scan`, `no-answer` and `answer-lost` findings.
-    pub(super) fn check_resolution(&self, findings: &mut Vec<Finding>) {
+    pub(super) fn check_resolution(&self, traffic: &IpTraffic<'_>, findings: &mut Vec<Finding>) {
         let mut waiting_by_address = BTreeMap::<IpAddr, WaitingFollowers>::new();
         for (address, port, wait_ms) in self
             .evidence
@@ -108,12 +108,46 @@ impl Inspection<'_> {
                 .unanswered
                 .filter(|series| self.indicates_packet_loss(address, series, waiting))
             {
-                findings.push(self.no_answer_finding(address, Some(series), waiting));
+                let mut finding = self.no_answer_finding(address, Some(series), waiting);
+                if !waiting.has_kept_requesting() {
+                    self.note_if_forwarding(&mut finding, address, series.started_at, traffic);
+                }
+                findings.push(finding);
             } else if let Some(series) = self.lost_replies(history, waiting) {
                 findings.push(self.answer_lost_finding(address, Some(series), waiting));
             } else {
                 findings.extend(self.unmirrored_finding(address, history, waiting));
             }
+        }
+    }
+
+    /// Turns a `no-answer` into a warning if the next hop still forwards for all routers with a
+    /// row. The unanswered requests may then be only the agent's own probes.
+    fn note_if_forwarding(
+        &self,
+        finding: &mut Finding,
+        address: IpAddr,
+        since: Millis,
+        traffic: &IpTraffic<'_>,
+    ) {
+        let macs = self
+            .bindings
+            .map(|rows| rows.macs(address))
+            .unwrap_or_default();
+        if let Some(figures) = &mut finding.figures
+            && self.is_next_hop(address)
+            && !macs.is_empty()
+            && macs
+                .iter()
+                .all(|mac| self.is_forwarding((address, *mac), since, traffic))
+        {
+            figures.is_forwarding = true;
+            finding.diagnosis.effect = format!(
+                "{address} has forwarded this node's latest traffic; only a router or host that \
+                 has to resolve it again loses packets"
+            );
+            "check the gateway's control plane, and its rate limit for ARP and NDP"
+                .clone_into(&mut finding.diagnosis.advice);
         }
     }
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Claim, disagreements},
+    diagnosis::evidence::{Claim, address_on_uplink, disagreements},
     ids::Mac,
     model::{constants::BINDING_AGE_MS, gateway::Role},
 };
@@ -150,6 +150,17 @@ impl Inspection<'_> {
             || group.mismatched_host_mac().is_some_and(has_sent);
         if !should_report {
             return None;
+        }
+
+        let addresses = &self.own_addresses().interfaces.on_bridge_and_ports;
+        if let Some((what, advice)) = address_on_uplink(group, addresses) {
+            let diagnosis = Diagnosis {
+                what,
+                effect: "the host sends past the bridge, and may not get the answers".to_owned(),
+                advice,
+                ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
+            };
+            return Some(diagnosis.with_figures(Figures::new(1_u64, "differences")));
         }
 
         let differences = disagreements(group, self.gateway, &self.own_addresses().node_objects);

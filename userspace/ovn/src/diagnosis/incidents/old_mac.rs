@@ -3,10 +3,12 @@
 
 use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
 
-use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, advice};
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice};
 use crate::{
     base::{text::names as format_list, time::Millis},
-    diagnosis::evidence::{BindingIndex, Neighbour, is_link_local, share_load_balancing_group},
+    diagnosis::evidence::{
+        BindingIndex, Neighbour, all_remote, is_link_local, share_load_balancing_group,
+    },
     ids::Mac,
     mirroring::{
         mirror::Skip,
@@ -42,7 +44,17 @@ impl Inspection<'_> {
         address: IpAddr,
         neighbour: &Neighbour,
         bindings: Option<&BindingIndex<'_>>,
+        traffic: &IpTraffic<'_>,
     ) -> Option<Finding> {
+        // The host and the routers learn each link-local address whose NS they answer. Unless that
+        // is a next hop, they send it nothing else.
+        let is_next_hop =
+            self.is_next_hop(address) || self.gateway.next_hop_kinds.get(address).is_some();
+        let is_used_by_host = !is_link_local(address) || is_next_hop;
+        if address.is_ipv6() && !is_used_by_host {
+            return None;
+        }
+
         // If no change was seen, use the time when the newest MAC first claimed the address.
         let changed_at = neighbour
             .changed
@@ -53,12 +65,30 @@ impl Inspection<'_> {
 
         // The holder is the host that most recently used the address in ARP or NDP.
         let holder = neighbour.holder()?;
-        let mac = holder.mac;
         // An EgressIP or VIP that has come to this node is no neighbour, even if the node is not
         // known to have the address.
-        if self.own_addresses().is_own_mac(mac) {
+        if self.own_addresses().is_own_mac(holder.mac) {
             return None;
         }
+
+        // Traffic overrules ARP and NDP: if one MAC serves, one that loses packets is the old one.
+        let macs = LazyCell::new(|| self.serving_macs(address, bindings, traffic));
+        let is_dead = |other: Mac| {
+            !macs.serving.is_empty() && macs.losing(self.now.at).any(|(mac, _)| mac == other)
+        };
+        let mac = if neighbour.claims.len() > 1 && is_dead(holder.mac) {
+            *macs.serving.keys().next()?
+        } else {
+            holder.mac
+        };
+        // Packets from a next hop do not prove that it forwards ours, if SYNs or pings are lost.
+        let serves = |other: Mac| {
+            macs.serving
+                .get(&other)
+                .is_some_and(|at| *at > changed_at || macs.silent.contains_key(&holder.mac))
+                && self.lost_attempts(address, other).next().is_none()
+        };
+        let has_served = |other: Mac| macs.previous == Some(other);
         let current_macs = LazyCell::new(|| neighbour.current_macs(self.now.at));
         let working_macs = LazyCell::new(|| self.working_macs(address, changed_at));
         // Another MAC is not old if it belongs to the same load-balancing gateway (e.g. GLBP), is
@@ -66,13 +96,13 @@ impl Inspection<'_> {
         let is_old = |other: Mac| {
             other != mac
                 && !share_load_balancing_group(mac, other)
-                && !current_macs.contains(&other)
-                && !working_macs.contains(&other)
+                && (is_dead(other)
+                    || !(current_macs.contains(&other)
+                        || working_macs.contains(&other)
+                        || serves(other)
+                        || has_served(other)))
         };
 
-        // The host gets an entry for each link-local address whose NS it answers. Unless that is a
-        // next hop, the host sends it nothing else, and the next NS corrects the entry.
-        let is_used_by_host = !is_link_local(address) || self.is_next_hop(address);
         let mac_in_kernel = self
             .evidence
             .kernel_neighbours()
@@ -109,7 +139,7 @@ impl Inspection<'_> {
 
         // Narrow `routers` down to those that send traffic to an old MAC.
         if routers.iter().any(|(_, stored_mac)| is_old(*stored_mac)) {
-            if bindings.is_some_and(|rows| self.may_have_just_moved(address, holder.mac, rows)) {
+            if bindings.is_some_and(|rows| self.may_have_just_moved(address, mac, rows)) {
                 return None;
             }
             self.add_shared_bindings(address, &mut routers);
@@ -124,7 +154,7 @@ impl Inspection<'_> {
                 .max(holder.last_announcement())
                 .is_none_or(|at| at < changed_at);
 
-        let (effect, advice) = if !routers.is_empty() {
+        let (mut effect, mut advice) = if !routers.is_empty() {
             (
                 self.stale_rows_effect(address, mac_in_kernel.is_some_and(is_old)),
                 self.stale_rows_advice(address, is_source_stale, has_only_solicited),
@@ -158,9 +188,33 @@ impl Inspection<'_> {
             .iter()
             .map(|(port, _)| self.evidence.describe_network(port))
             .chain(stale_host_or_node.iter().map(|(_, name)| (*name).into()));
+        let destinations = [Some(address), is_next_hop.then(|| all_remote(address))];
+        let is_unused = |old: &Mac| {
+            destinations
+                .iter()
+                .flatten()
+                .all(|ip| traffic.is_unused((*ip, *old), changed_at))
+        };
+        if old_macs.iter().all(is_unused) {
+            effect = format!(
+                "no packet has gone to the old MAC since the change; once one does, {effect}"
+            );
+        }
+        let mut serving_clause = String::new();
+        if let Some((dead, path)) = macs
+            .losing(self.now.at)
+            .find(|(mac, _)| old_macs.contains(mac))
+        {
+            serving_clause = macs.clause();
+            if self.still_replies(address, dead, path) {
+                advice = format!(
+                    "{dead} still replies for {address}: remove the address from that host; {advice}"
+                );
+            }
+        }
         let diagnosis = Diagnosis {
             what: format!(
-                "{} is at {mac}. Still using {}: {}",
+                "{} is at {mac}. Still using {}: {}{serving_clause}",
                 self.describe_address(address),
                 format_list(&old_macs),
                 format_list(old_mac_users)

@@ -4,14 +4,23 @@
 //! TCP SYNs and echo requests. An ARP or NS reply does not clear the finding, because a switch may
 //! answer from its own table.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
+use super::{
+    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, finding::pluralise,
+    serving_macs::silence_ms,
+};
 use crate::{
     base::time::Millis,
     diagnosis::evidence::{Attempts, BindingIndex, Claim, Neighbour, RETRY_MS},
     ids::Mac,
     model::gateway::Role,
+    neighbours::Traffic,
 };
 
 /// Minimum number of unanswered TCP SYNs and pings for `silent-host`. Anything less could be
@@ -64,7 +73,8 @@ impl AttemptSeries {
 impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that fails to answer TCP SYNs or pings and is not
     /// already in `findings`.
-    pub(super) fn check_silent_hosts(&self, findings: &mut Vec<Finding>) {
+    pub(super) fn check_silent_hosts(&self, traffic: &IpTraffic<'_>, findings: &mut Vec<Finding>) {
+        self.check_changed_macs(traffic, findings);
         let last_stall = self.stalled;
         let is_persistent = |series: &AttemptSeries| series.is_persistent(last_stall);
         let mut persistent = self.recent_series().filter(is_persistent).peekable();
@@ -97,8 +107,113 @@ impl Inspection<'_> {
                 .any(|finding| finding.diagnosis.subject.address() == Some(*address))
         });
         for (address, series) in &silent {
-            findings.push(self.silent_host_finding(*address, series, rows.as_ref()));
+            let mut finding = self.silent_host_finding(*address, series, rows.as_ref());
+            let macs = self.serving_macs(*address, rows.as_ref(), traffic);
+            if macs.silent.contains_key(&series.attempts.mac) {
+                finding.diagnosis.what.push_str(&macs.clause());
+            }
+            findings.push(finding);
         }
+    }
+
+    /// Adds `silent-host` for each neighbour whose traffic has been lost since its MAC changed.
+    fn check_changed_macs(&self, traffic: &IpTraffic<'_>, findings: &mut Vec<Finding>) {
+        let rows = LazyCell::new(|| self.bindings.map(|rows| rows.index()));
+        let reported: BTreeSet<_> = findings
+            .iter()
+            .filter_map(|finding| finding.diagnosis.subject.address())
+            .collect();
+        for (key, neighbour) in self.neighbour_table().neighbours() {
+            let address = key.address;
+            if neighbour.claims.len() < 2
+                || key.vlan != self.gateway.vlan()
+                || !self.gateway.role(address).is_neighbor()
+                || reported.contains(&address)
+            {
+                continue;
+            }
+            let macs = self.serving_macs(address, rows.as_ref(), traffic);
+            let Some(previous) = macs.previous else {
+                continue;
+            };
+            let changed_at = neighbour.changed.unwrap_or_default();
+            let has_loss = |mac: Mac, path: &Traffic| {
+                // A MAC that has only sent requests gets the more specific finding.
+                (self.lost_attempts(address, mac).next().is_some()
+                    && self.replier_displaced_by(address, mac).is_none())
+                    || (macs.losing(self.now.at).any(|(losing, _)| losing == mac)
+                        && self.still_replies(address, mac, path)
+                        && self.has_lasted(changed_at, MIN_SPAN_MS))
+            };
+            if let Some((&mac, path)) = macs.silent.iter().find(|(mac, path)| has_loss(**mac, path))
+            {
+                let seconds = silence_ms(path)
+                    .min(self.now.at.since(changed_at))
+                    .div_ceil(1_000);
+                let mut routers = rows
+                    .as_ref()
+                    .map(|rows| rows.macs(address))
+                    .unwrap_or_default();
+                self.add_shared_bindings(address, &mut routers);
+                routers.retain(|(_, row_mac)| *row_mac == mac);
+                findings.push(
+                    self.changed_mac_diagnosis(address, previous, mac)
+                        .with_figures(Figures {
+                            macs: vec![mac],
+                            previous_mac: Some(previous),
+                            networks: self.network_names(routers.iter().map(|(port, _)| *port)),
+                            ..Figures::new(seconds, "seconds")
+                        }),
+                );
+            }
+        }
+    }
+
+    fn changed_mac_diagnosis(&self, address: IpAddr, previous: Mac, mac: Mac) -> Diagnosis {
+        Diagnosis {
+            what: format!(
+                "the MAC of {} has changed from {previous}, which served this node's traffic, to \
+                 {mac}, which answers no packets",
+                self.describe_address(address)
+            ),
+            effect: if self.is_next_hop(address) {
+                format!(
+                    "whole networks are cut off from everything that is routed through {address}"
+                )
+            } else {
+                format!("this node cannot reach {address}")
+            },
+            advice: format!(
+                "look up {mac} in the switch. If that host should have {address}, find out why it \
+                 drops the traffic. Otherwise remove the address from it, and announce the \
+                 address from its owner ({})",
+                advice::announce_command(address)
+            ),
+            ..self.new_diagnosis(Cause::SilentHost, address)
+        }
+    }
+
+    /// Yields the TCP SYNs and pings that used to work, and now keep failing at the neighbour's
+    /// `mac`. For a next hop only routed ones count, because a new VRRP master may drop the others.
+    pub(super) fn lost_attempts(
+        &self,
+        address: IpAddr,
+        mac: Mac,
+    ) -> impl Iterator<Item = Attempts> {
+        let is_for_neighbour = move |destination: IpAddr| {
+            if self.is_next_hop(address) {
+                destination.is_ipv4() == address.is_ipv4()
+                    && self.gateway.role(destination) == Role::Remote
+            } else {
+                destination == address
+            }
+        };
+        self.recent_series()
+            .filter(move |series| series.is_persistent(self.stalled))
+            .map(|series| series.attempts)
+            .filter(move |attempts| {
+                attempts.has_answered && attempts.mac == mac && is_for_neighbour(attempts.address)
+            })
     }
 
     /// Yields recent unanswered attempts, first aggregated by next hop MAC and then per
@@ -190,10 +305,7 @@ impl Inspection<'_> {
     /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no
     /// request for it is overdue.
     fn still_resolves(&self, address: IpAddr, attempts: &Attempts) -> bool {
-        let mut claims = self
-            .neighbour(address)
-            .into_iter()
-            .flat_map(|neighbour| &neighbour.claims);
+        let mut claims = self.claims(address);
         !self.is_unresolved(address)
             && claims.any(|claim| {
                 claim.mac == attempts.mac && claim.last_answer.is_some_and(|at| at > attempts.first)

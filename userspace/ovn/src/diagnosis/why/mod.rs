@@ -12,6 +12,7 @@ mod next_hops;
 mod open_incidents;
 mod probe_effects;
 mod route;
+mod serving_mac;
 #[cfg(test)]
 mod tests;
 
@@ -26,4 +27,5 @@ pub use self::{
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},
     probe_effects::{RouterMacs, RowChange, changes_note, restored_note, unicast_only},
+    serving_mac::{MacsToKeep, check_answers},
 };

@@ -77,8 +77,8 @@ pub fn check_route(
             "networks are isolated from each other: use an external address of that Service, and \
              check that a load balancer such as MetalLB announces it",
         ),
-        (_, Path::Service(service)) => no_neighbour(
-            format!("an address of the Service {service}"),
+        (_, Path::Service(service)) => Part::Route.unknown(
+            format!("{address} is an address of the Service {service}: OVN sends a pod's packets to its endpoints"),
             "check the Service's endpoints, and run this command for one that is outside the \
              cluster",
         ),

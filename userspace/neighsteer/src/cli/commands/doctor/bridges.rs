@@ -9,11 +9,12 @@ use crate::{
         ebpf::{drop_support::why_cannot_drop, no_evidence::why_no_evidence},
         format_error_chain,
         model::Model,
+        monitor::kernel,
     },
     audit,
     cli::{client::node_checks::read_live_bridge_state, commands::plural::count},
     datapath::{Hook, load, netlink},
-    diagnosis::incidents::BlindSpot,
+    diagnosis::incidents::{BlindSpot, address_on_uplink},
     openflow::{Cookie, InstalledFlow, Switch},
     plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
@@ -173,6 +174,9 @@ fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     );
     report.ok(check, found);
     if let Some((found, advice)) = group.describe_mac_mismatch() {
+        report.error(check, found, advice);
+    }
+    if let Some((found, advice)) = address_on_uplink(group, &kernel::addresses()) {
         report.error(check, found, advice);
     }
     if let Some(path) = &group.uplink_path {

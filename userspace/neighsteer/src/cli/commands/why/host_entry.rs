@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::{
     agent::monitor::kernel::host_interface,
     datapath::netlink,
-    diagnosis::why::{Check, changes_note},
+    diagnosis::why::{Check, MacsToKeep, changes_note},
     ids::Mac,
     topology::BridgeGroup,
 };
@@ -29,14 +29,15 @@ impl HostEntry {
         }
     }
 
-    /// Restores the original MAC if it is among `repliers` but was overwritten by another reply.
+    /// Writes the serving MAC, or else the original one, if another of `repliers` has taken the entry.
     /// Sending another request would not work, because Linux ignores ARP replies for a second after
     /// an entry changes.
-    pub(super) fn restore(&self, repliers: &[Mac]) {
-        if let Some(original) = self.original.filter(|original| repliers.contains(original))
-            && self.changed_to(repliers).is_some()
-            && let Err(error) =
-                netlink::replace_neighbour(&self.interface, self.neighbour, original)
+    pub(super) fn restore(&self, kept: &MacsToKeep, repliers: &[Mac]) {
+        if let Some(wanted) = self
+            .original
+            .and_then(|original| kept.for_host(original, repliers))
+            && self.changed_to(repliers).is_some_and(|mac| mac != wanted)
+            && let Err(error) = netlink::replace_neighbour(&self.interface, self.neighbour, wanted)
         {
             tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability \
                  NET_ADMIN");
@@ -51,8 +52,12 @@ impl HostEntry {
         changes_note(&[], Some(change))
     }
 
+    pub(super) fn current(&self) -> Option<Mac> {
+        lookup_mac(&self.interface, self.neighbour)
+    }
+
     fn changed_to(&self, repliers: &[Mac]) -> Option<Mac> {
-        let mac = lookup_mac(&self.interface, self.neighbour)?;
+        let mac = self.current()?;
         if Some(mac) != self.original && repliers.contains(&mac) {
             Some(mac)
         } else {

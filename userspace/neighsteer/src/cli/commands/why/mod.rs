@@ -15,6 +15,7 @@ mod question;
 pub(super) mod record;
 mod running;
 mod sender;
+mod service;
 mod trace;
 mod wire;
 
@@ -44,11 +45,12 @@ use crate::{
         output::{Finding, print::Output},
         signals,
     },
+    diagnosis::incidents::address_on_uplink,
     diagnosis::why::{
-        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_route,
+        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
         explain_dead_next_hop, verdict,
     },
-    gateway::{Gateway, network_name},
+    gateway::{Gateway, Path, network_name},
 };
 
 /// The flags of `neighsteer why`.
@@ -213,6 +215,17 @@ async fn examine(
         steps.push(Part::Route.note(note.to_owned()));
     }
 
+    let host_addresses = source.addresses_by_interface()?;
+    if let Some((found, advice)) = address_on_uplink(group, &host_addresses) {
+        steps.push(Part::Route.failed(found, advice));
+    }
+    if matches!(
+        northbound.path(router, sender.addresses, address),
+        Path::Service(_)
+    ) {
+        steps.extend(service::checks(&examiner).await?);
+    }
+
     // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
     for &neighbour in &route.neighbors {
@@ -275,6 +288,21 @@ async fn examine(
         hops: &hops,
     };
     steps.extend(running::incident_checks(source, path).await);
+    if let [
+        Hop {
+            address: neighbour,
+            mac: Some(mac),
+            has_replied: true,
+            ..
+        },
+    ] = hops[..]
+        && neighbour == address
+        && !group.on_link.is_next_hop(address)
+        && verdict(&steps) == Outcome::Ok
+    {
+        let record = running::record(source, group, address).await;
+        steps.extend(check_answers(address, mac, &record));
+    }
     let report = Report {
         network: network_name(router.network.as_deref()),
         router: Arc::clone(&router.name),
@@ -317,7 +345,8 @@ impl Report {
             Outcome::Ok if neighbours.iter().all(|neighbour| neighbour == address) => {
                 writeln!(
                     output,
-                    "nothing is wrong between {} and {address}",
+                    "nothing is wrong between {} and {address}; that host's firewall and \
+                     services are not checked",
                     self.router
                 )
             }

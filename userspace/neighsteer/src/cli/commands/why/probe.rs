@@ -2,7 +2,7 @@
 //!
 //! The gateway routers learn from the replies, and keep the MAC that replied last. If two hosts
 //! claim the address, a probe could therefore switch the routers to the wrong host. To avoid this,
-//! the probe makes sure that the *majority MAC*, the one that most routers use, replies last.
+//! the probe makes sure that the *kept MAC* replies last: one that serves, or else one in use.
 //!
 //! Hosts with a duplicate address all reply to each request, which gives *surplus* replies: more
 //! replies than requests. Load-sharing routers take turns, so each request gets only one reply.
@@ -23,7 +23,7 @@ use crate::{
         neighbor_socket::{CapturedFrame, NeighborSocket},
         packet::PacketSocket,
     },
-    diagnosis::incidents::ProbeReplies,
+    diagnosis::{incidents::ProbeReplies, why::MacsToKeep},
     frames::{Message, NeighbourMessage},
     gateway::{FrameKind, Gateway, ReceivedFrame},
     ids::Mac,
@@ -104,6 +104,7 @@ pub(super) struct Prober<'a> {
     access_vlan: Option<u16>,
     /// The neighbour's entry in the host's kernel, which the replies can also overwrite.
     pub(super) host_entry: HostEntry,
+    pub(super) kept: MacsToKeep,
 }
 
 /// The responses to a broadcast probe.
@@ -135,6 +136,7 @@ impl<'a> Prober<'a> {
             message: request_message(group, neighbour, tag)?,
             access_vlan,
             host_entry: HostEntry::read(group, neighbour),
+            kept: MacsToKeep::default(),
         })
     }
 
@@ -146,8 +148,13 @@ impl<'a> Prober<'a> {
     /// any. Blocks for up to a second.
     pub(super) fn unicast(&self, mac: Mac) -> io::Result<Option<Claim>> {
         let mut session = Session::open(self, None)?;
-        for timeout in UNICAST_TIMEOUTS_MS {
-            session.send_unicast(mac)?;
+        for (attempt, timeout) in UNICAST_TIMEOUTS_MS.into_iter().enumerate() {
+            // The retry is for a host that ignores its solicited-node address.
+            if attempt == 0 {
+                session.send_correction(mac)?;
+            } else {
+                session.send_unicast(mac)?;
+            }
             session.listen(timeout)?;
             if session.tally.repliers().contains(&mac) {
                 break;
@@ -163,13 +170,13 @@ impl<'a> Prober<'a> {
     }
 
     /// Broadcasts up to ten requests, blocking for up to 12 s. `bound_mac` is the binding on the
-    /// router being checked, and `majority_mac` is the one most routers use.
+    /// router being checked, and `kept_mac` is the one that routers should end up with.
     pub(super) fn broadcast(
         &self,
         bound_mac: Option<Mac>,
-        majority_mac: Option<Mac>,
+        kept_mac: Option<Mac>,
     ) -> io::Result<Replies> {
-        let mut session = Session::open(self, majority_mac)?;
+        let mut session = Session::open(self, kept_mac)?;
         for timeout in BROADCAST_TIMEOUTS_MS {
             session.broadcast_and_listen(timeout)?;
             if session.tally.is_resolved {
@@ -229,9 +236,9 @@ struct Session<'a> {
     uplink: Vec<usize>,
     /// The indices of all interfaces that we accept replies on.
     ports: Vec<usize>,
-    /// The MAC that most routers have.
-    majority_mac: Option<Mac>,
-    /// How many more times `restore_majority_mac` may send requests. Each broadcast adds one.
+    /// The MAC that routers should end up with.
+    kept_mac: Option<Mac>,
+    /// How many more times `restore_kept_mac` may send requests. Each broadcast adds one.
     corrections_left: usize,
     last_request: Instant,
     /// The MACs that have replied since `last_request`.
@@ -242,7 +249,7 @@ struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    fn open(prober: &'a Prober<'a>, majority_mac: Option<Mac>) -> io::Result<Self> {
+    fn open(prober: &'a Prober<'a>, kept_mac: Option<Mac>) -> io::Result<Self> {
         let group = prober.group;
         let ifindex = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
         let local_port = ifindex(&group.bridge);
@@ -261,7 +268,7 @@ impl<'a> Session<'a> {
                 .collect(),
             local_port,
             uplink,
-            majority_mac,
+            kept_mac,
             corrections_left: 0,
             last_request: Instant::now(),
             last_repliers: BTreeSet::new(),
@@ -273,6 +280,17 @@ impl<'a> Session<'a> {
     fn send_unicast(&self, mac: Mac) -> io::Result<()> {
         let frame = self.prober.message.to_unicast_frame(mac);
         self.sender.send(&frame.map_err(io::Error::other)?)
+    }
+
+    /// Sends a request to `mac` whose reply also corrects the host, if that MAC serves. The reply
+    /// to a plain unicast NS names no MAC, so Linux would take it as proof of the dead one.
+    fn send_correction(&self, mac: Mac) -> io::Result<()> {
+        if !self.prober.kept.serves(mac) {
+            return self.send_unicast(mac);
+        }
+        let mut frame = self.prober.request()?;
+        frame.splice(..mac.0.len(), mac.0);
+        self.sender.send(&frame)
     }
 
     fn broadcast_and_listen(&mut self, timeout_ms: u64) -> io::Result<()> {
@@ -292,7 +310,7 @@ impl<'a> Session<'a> {
             let has_changed_mac = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
             let have_bound_macs_replied = bound_mac
                 .iter()
-                .chain(&self.majority_mac)
+                .chain(&self.kept_mac)
                 .all(|mac| repliers.contains(mac));
             // The tally also counts the node's other requests. If one of those is unanswered, it
             // cancels out a surplus reply, so also check who replied to our last request.
@@ -315,7 +333,7 @@ impl<'a> Session<'a> {
     /// Waits for late replies, which would otherwise silently change the routers' rows after the
     /// probe finishes.
     fn await_late_replies(&mut self) -> io::Result<()> {
-        if self.majority_mac.is_none() {
+        if self.kept_mac.is_none() {
             return Ok(());
         }
         self.listen_until(self.last_request + MAX_REPLY_DELAY)
@@ -373,11 +391,11 @@ impl<'a> Session<'a> {
                 }
                 // Frames on the local port merely duplicate the ones seen on the uplink.
                 if !is_local_port || self.uplink.is_empty() {
-                    self.restore_majority_mac(received.mac)?;
+                    self.restore_kept_mac(received.mac)?;
                 }
                 let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
                 if repliers.len() > 1 {
-                    self.prober.host_entry.restore(&repliers);
+                    self.prober.host_entry.restore(&self.prober.kept, &repliers);
                 }
             }
 
@@ -394,22 +412,23 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Routers keep whichever MAC replied last. If a second host replies after the majority MAC,
-    /// this immediately sends the majority MAC another request so that it wins.
-    fn restore_majority_mac(&mut self, replier: Mac) -> io::Result<()> {
-        let displaced = self.majority_mac.filter(|majority_mac| {
-            *majority_mac != replier && self.tally.repliers().contains(majority_mac)
+    /// Routers keep whichever MAC replied last. If a second host replies too,
+    /// this immediately sends the kept MAC another request so that it wins.
+    fn restore_kept_mac(&mut self, replier: Mac) -> io::Result<()> {
+        let displaced = self.kept_mac.filter(|kept_mac| {
+            (*kept_mac != replier || self.last_repliers.len() > 1)
+                && self.tally.repliers().contains(kept_mac)
         });
-        if let Some(majority_mac) = displaced
+        if let Some(kept_mac) = displaced
             && self.corrections_left > 0
             && self.tally.surplus() > 0
         {
             self.corrections_left -= 1;
-            self.send_unicast(majority_mac)?;
+            self.send_correction(kept_mac)?;
             // OVN may not have installed the second host's MAC yet. It then ignores the reply, which
             // seems to change nothing. Wait for it to catch up, and repeat the request.
             self.listen(LEARNING_MS)?;
-            self.send_unicast(majority_mac)?;
+            self.send_correction(kept_mac)?;
         }
         Ok(())
     }

@@ -13,7 +13,10 @@ use crate::{
         messages::{Message, Probe},
     },
     cli::client::source::Source,
-    diagnosis::why::{Agent, Check, CheckedPath, Part},
+    diagnosis::{
+        incidents::Record,
+        why::{Agent, Check, CheckedPath, Part},
+    },
     ids::Mac,
     redirect::Redirect,
     topology::{BridgeGroup, GatewayRouter},
@@ -101,7 +104,7 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
 
 /// Returns the agent's view of a neighbour's MAC: the target of an active redirect, or otherwise
 /// the MAC that most recently claimed the address. If that MAC shares load with the router's
-/// `bound_mac`, returns `bound_mac` instead.
+/// `bound_mac`, returns `bound_mac` instead. If it is silent, returns a MAC that serves.
 pub(super) async fn last_seen_mac(
     source: &Source,
     group: &BridgeGroup,
@@ -129,6 +132,14 @@ pub(super) fn last_claimed_mac(
 ) -> Option<Mac> {
     let entry = find_neighbour(neighbour_list, group, neighbour)?;
     let latest_mac = entry.claims.first()?.mac;
+    let Record {
+        serving, silent, ..
+    } = &entry.record;
+    if !serving.is_empty() && silent.contains(&latest_mac) {
+        return bound_mac
+            .filter(|mac| serving.contains(mac))
+            .or(serving.first().copied());
+    }
     let load_sharing_macs = &entry.record.shared_by;
     let bound_mac = bound_mac
         .filter(|mac| load_sharing_macs.contains(mac) && load_sharing_macs.contains(&latest_mac));
@@ -148,6 +159,17 @@ pub(super) fn shared_lookup_mac(
     find_neighbour(neighbour_list, group, neighbour)?
         .record
         .shared_lookup
+}
+
+/// Returns what the agent has recorded about a neighbour, such as which of its MACs serve.
+pub(super) async fn record(source: &Source, group: &BridgeGroup, neighbour: IpAddr) -> Record {
+    let list: Vec<Neighbor> = source
+        .query_agent(Command::Neighbours)
+        .await
+        .unwrap_or_default();
+    find_neighbour(&list, group, neighbour)
+        .map(|entry| entry.record.clone())
+        .unwrap_or_default()
 }
 
 fn find_neighbour<'a>(

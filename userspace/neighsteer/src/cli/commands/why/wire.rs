@@ -1,5 +1,5 @@
 //! Probes a neighbour for `why`. Replies can overwrite bindings on the routers and the host, so
-//! this also restores the original MAC if it still responds.
+//! this also leaves them with the MAC that serves, or else with their original one.
 //!
 //! "The wire" is the external network, as opposed to the bindings stored in OVN.
 
@@ -25,7 +25,9 @@ use crate::{
     datapath::read::now_ns,
     diagnosis::{
         incidents::BindingTable,
-        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
+        why::{
+            Check, MacsToKeep, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only,
+        },
     },
     gateway::FrameKind,
     ids::Mac,
@@ -45,6 +47,9 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
 const READS_WITH_UNKNOWN_CONTROLLER_STATE: usize = 8;
 const READS_WITH_SLOW_OR_STOPPED_CONTROLLER: usize = 2;
 const READS_WITH_PROMPT_CONTROLLER: usize = 1;
+/// How often to repeat the request for routers and a host that have not left a dead MAC. The reply
+/// may be unable to reach them.
+const MAX_REPAIR_REQUESTS: usize = 3;
 /// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
 
@@ -63,9 +68,11 @@ pub(super) struct ProbeResult {
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
     confirmed: Option<ConfirmedMac>,
+    /// A note if the confirmed MAC was chosen because it serves.
+    serving_note: Option<Check>,
 }
 
-/// The routers' original MAC, confirmed by a unicast request.
+/// The MAC that routers should keep, confirmed by a unicast request.
 #[derive(Clone, Copy)]
 struct ConfirmedMac {
     mac: Mac,
@@ -84,6 +91,7 @@ impl ProbeResult {
             host_change: None,
             macs: Vec::new(),
             confirmed: None,
+            serving_note: None,
         }
     }
 
@@ -99,14 +107,15 @@ impl ProbeResult {
             checks.push(Part::Probe.unknown(
                 format!(
                     "OVN has not caught up with the probe, so routers may end up with a \
-                     MAC other than their original one, {}",
+                     MAC other than {}",
                     confirmed.mac
                 ),
                 "check that ovn-controller is running, then check the routers' MACs with \
                  `neighsteer neighbors`",
             ));
         } else if confirmed.has_other_replier {
-            checks.push(restored_note(self.neighbour, confirmed.mac));
+            let restored = || restored_note(self.neighbour, confirmed.mac);
+            checks.push(self.serving_note.clone().unwrap_or_else(restored));
         } else {
             // The neighbour only answers unicast requests. That finding replaces the path checks.
             checks.retain(|check| check.part == Part::Probe);
@@ -157,12 +166,15 @@ impl Examiner<'_> {
         }
 
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
-        let Some(prober) = Prober::new(group, self.gateway, neighbour, access_vlan) else {
+        let Some(mut prober) = Prober::new(group, self.gateway, neighbour, access_vlan) else {
             let reason = format!("the node has no address of this family on {bridge}");
             return not_probed(reason, "check the node's addresses").await;
         };
 
         let rows_before = self.router_macs(neighbour).await?;
+        let record = running::record(self.data_source, group, neighbour).await;
+        let in_rows = rows_before.most_common_first(bound_mac);
+        prober.kept = MacsToKeep::new(in_rows, prober.host_entry.original, record);
         let probe_report = Probe {
             bridge: Arc::clone(bridge),
             address: neighbour,
@@ -205,8 +217,8 @@ impl Examiner<'_> {
         Ok(result)
     }
 
-    /// Broadcasts requests. Unless the only reply is from the MAC that most routers use, follows up
-    /// with a unicast request to each MAC in use until one replies.
+    /// Broadcasts requests. Unless the only reply is from the best MAC to keep, follows up
+    /// with a unicast request to each MAC to keep until one replies.
     fn probe(
         &self,
         prober: &Prober<'_>,
@@ -214,20 +226,14 @@ impl Examiner<'_> {
         bound_mac: Option<Mac>,
         rows_before: RouterMacs,
     ) -> io::Result<ProbeResult> {
-        // In local gateway mode the host routes pod traffic, so it may be the only one with a
-        // binding.
-        let mut macs_in_use = rows_before.most_common_first(bound_mac);
-        if macs_in_use.is_empty() {
-            macs_in_use.extend(prober.host_entry.original);
-        }
-        // Look for the majority MAC even if this router has no row, since the extra requests reveal
+        // Look for the kept MAC even if this router has no row, since the extra requests reveal
         // load sharing.
-        let majority_mac = macs_in_use.first().copied();
-        let replies = prober.broadcast(bound_mac.or(majority_mac), majority_mac)?;
+        let kept_mac = prober.kept.routers.first().copied();
+        let replies = prober.broadcast(bound_mac.or(kept_mac), kept_mac)?;
         let mut claims = replies.claims;
         let mut macs = replies.macs;
         let mut confirmed = None;
-        for mac in macs_in_use.into_iter().take(MAX_MACS) {
+        for &mac in prober.kept.routers.iter().take(MAX_MACS) {
             let has_other_replier = macs.iter().any(|other| *other != mac);
             // The broadcasts were answered, and no other MAC can have displaced this one.
             if !has_other_replier && !claims.is_empty() {
@@ -263,10 +269,11 @@ impl Examiner<'_> {
             host_change: None,
             macs,
             confirmed,
+            serving_note: confirmed.and_then(|confirmed| prober.kept.note(confirmed.mac)),
         })
     }
 
-    /// Resends the unicast request to the original MAC for as long as any row points at another
+    /// Resends the unicast request to the confirmed MAC for as long as any row points at another
     /// replier. Returns `true` once the rows are confirmed to be restored.
     async fn restore_rows(
         &self,
@@ -281,9 +288,14 @@ impl Examiner<'_> {
         };
         // The host also learns from the replies that restore the routers' rows, but its original
         // MAC may have been different.
-        prober.host_entry.restore(&result.macs);
+        prober.host_entry.restore(&prober.kept, &result.macs);
         let deadline = Instant::now() + RESTORE_TIMEOUT;
         let mut clean_reads = 0;
+        let mut repairs_left = if prober.kept.serves(mac) {
+            MAX_REPAIR_REQUESTS
+        } else {
+            0
+        };
         while Instant::now() < deadline {
             let start = Instant::now();
             // A busy ovn-controller may not have written the second host's MAC yet. Querying it
@@ -293,10 +305,14 @@ impl Examiner<'_> {
             let state_after = self.query_controller().await;
             let rows = self.router_macs(result.neighbour).await?;
             let changes = rows.changes_since(&result.rows_before, &result.macs);
-            if changes.iter().any(|change| change.new != mac) {
+            let mut in_use = rows.0.values().copied().chain(prober.host_entry.current());
+            let needs_repair = repairs_left > 0
+                && in_use.any(|other| result.macs.contains(&other) && !prober.kept.serves(other));
+            if needs_repair || changes.iter().any(|change| change.new != mac) {
+                repairs_left = repairs_left.saturating_sub(1);
                 clean_reads = 0;
                 prober.unicast(mac)?;
-                prober.host_entry.restore(&result.macs);
+                prober.host_entry.restore(&prober.kept, &result.macs);
                 continue;
             }
             // The less we know about ovn-controller, the more clean reads we require.

@@ -14,6 +14,7 @@ mod recorded;
 mod replies;
 mod resolution;
 mod routes;
+mod serving;
 mod silent;
 mod tables;
 mod verdicts;
@@ -34,6 +35,7 @@ use crate::{
         nodes::Inventory,
         topology::{BridgeGroup, OnLink},
     },
+    neighbours::{Path, Traffic},
 };
 
 const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
@@ -68,6 +70,8 @@ struct Segment {
     /// The simulated counts of connection attempts.
     attempts: Vec<Attempts>,
     destinations: Destinations,
+    /// The simulated IP traffic; `None` if the uplink gives no evidence.
+    paths: Option<BTreeMap<Path, Traffic>>,
     own_addresses: OwnAddresses,
     meters: MeterHistory,
     host_addresses: Vec<IpAddr>,
@@ -132,6 +136,7 @@ impl Segment {
             requests: RequestTable::default(),
             attempts: Vec::new(),
             destinations: Destinations::default(),
+            paths: None,
             own_addresses: OwnAddresses::default(),
             meters: MeterHistory::default(),
             host_addresses: Vec::new(),
@@ -320,9 +325,12 @@ impl Segment {
                 stalled: self.stalled_at,
                 ..Inspection::new(evidence, &gateway, &self.own_addresses, now)
             };
-            self.records = inspection.records(&self.destinations);
+            let read_path =
+                |path| Some(self.paths.as_ref()?.get(&path).copied().unwrap_or_default());
+            let traffic = IpTraffic::new(&read_path, &self.destinations, &gateway);
+            self.records = inspection.records(&self.destinations, &traffic);
             inspection.ignore_nodes_without_static_bindings(self.strategy);
-            let mut findings = inspection.diagnose();
+            let mut findings = inspection.diagnose_with(&traffic);
             findings.extend(self.meters.assess(&[inspection], &findings));
             changes.extend(self.incidents.update(findings, now));
         }

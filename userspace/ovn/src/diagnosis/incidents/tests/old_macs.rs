@@ -84,3 +84,15 @@ fn unanswered_requests_count_only_against_a_next_hop_that_does_not_forward() {
         assert_eq!(segment.open_incidents().is_empty(), is_forwarding);
     }
 }
+
+#[test]
+fn rows_for_a_link_local_address_are_stale_only_if_it_is_a_next_hop() {
+    for next_hops in [vec![], vec![ip("fe80::9")]] {
+        let mut segment = Segment::new();
+        let subnets = ["fd00:18::/64".parse().unwrap()];
+        segment.group.on_link = Arc::new(OnLink::new(subnets, next_hops.clone()));
+        segment.add_bindings("fe80::9", MAC_B, ALL_ROUTERS);
+        segment.host_sends("fe80::9", MAC_A, REQUEST);
+        assert_eq!(segment.advance_periods(10).len(), next_hops.len());
+    }
+}

@@ -3,7 +3,7 @@
 
 use super::*;
 
-const ADDRESSES: [&str; 2] = ["172.18.0.9", "fe80::9"];
+const ADDRESSES: [&str; 2] = ["172.18.0.9", "fd00:18::9"];
 const NO_INCIDENT_CHANGES: [Incident; 0] = [];
 
 /// Runs `test` for both address families, in both steering and observing mode.
@@ -15,13 +15,15 @@ pub(super) fn for_each_family_and_mode(test: impl Fn(Segment, &str)) {
         for mode in [steering, AgentMode::Observing] {
             let mut segment = Segment::new();
             segment.mode = mode;
+            let subnets = ["172.18.0.0/16", "fd00:18::/64"].map(|text| text.parse().unwrap());
+            segment.group.on_link = Arc::new(OnLink::new(subnets, []));
             test(segment, address);
         }
     }
 }
 
 impl Segment {
-    fn wait_ms(&mut self, ms: u64) {
+    pub(super) fn wait_ms(&mut self, ms: u64) {
         self.now.at = self.now.at.after(ms);
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
@@ -41,7 +43,7 @@ impl Segment {
         self.send(ip(address), mac, Some("eth1"), frames);
     }
 
-    fn neighbour_record(&self, address: &str) -> &Record {
+    pub(super) fn neighbour_record(&self, address: &str) -> &Record {
         let (_, record) = self
             .records
             .iter()
@@ -309,4 +311,16 @@ fn vrrp_and_same_nic_duplicates_have_specific_advice() {
             assert!(incident.advice.contains(advice), "{incident:?}");
         });
     }
+}
+
+#[test]
+fn later_unicast_probe_does_not_hide_two_replies() {
+    for_each_family_and_mode(|mut segment, address| {
+        segment.request_answered_by(address, &[MAC_A]);
+        segment.host_sends(address, MAC_B, REPLY);
+        segment.wait_ms(1_000);
+        segment.request_answered_by(address, &[MAC_B]);
+        segment.advance_periods(1);
+        assert_eq!(segment.only_incident().cause, Cause::AddressDisputed);
+    });
 }

@@ -132,7 +132,7 @@ fn service_address_is_attributed_to_owning_network() {
         (
             &group.source,
             ["172.18.0.50", "fd00:172:18::50"],
-            "plain/ext: there is no neighbour on br-ex to check",
+            "plain/ext: OVN sends a pod's packets to its endpoints",
         ),
     ] {
         for address in addresses {

@@ -1,0 +1,265 @@
+//! Tests that incidents and `why` tell a host that only answers ARP or NDP from one that serves.
+
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_UNKNOWN},
+    failovers::{Client, Machine, PACE, Server},
+    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    lab::{AgentProcess, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network},
+    responder::{reply, with_responders},
+    tools::run_checked,
+};
+
+use crate::{
+    HTTP, MAC_B,
+    alerts::assert_alert_fires,
+    faults::{all_incidents, no_traffic, provoke_incidents, send, wait_for_counter_reading},
+    get_from_agent,
+    rig::{Rig, TIMEOUT},
+};
+
+fn start(flags: &[&str]) -> (Rig, AgentProcess) {
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let flags = [flags, &["--http", HTTP]].concat();
+    let agent = if flags.contains(&"--steer") {
+        rig.steering_agent_with(&flags)
+    } else {
+        rig.agent(&flags)
+    };
+    for marker in [1, 2] {
+        wait_for_counter_reading(&rig, marker);
+    }
+    (rig, agent)
+}
+
+fn vips() -> [IpAddr; 2] {
+    ["172.18.7.1", "fd00:18::7:1"].map(|ip| ip.parse().unwrap())
+}
+
+fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(ip) => arp_announcement(mac, ip),
+        IpAddr::V6(ip) => unsolicited_advertisement(mac, ip),
+    }
+}
+
+/// Runs `why` once, and checks its exit code and a part of its output.
+#[track_caller]
+fn assert_why(rig: &Rig, address: IpAddr, code: i32, expected: &str) {
+    let output = rig.run(&["why", "tenant-1", &address.to_string()]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    println!("{text}");
+    assert!(
+        text.contains(expected) && output.status.code() == Some(code),
+        "{text}"
+    );
+}
+
+fn wait_until_served(clients: &[Client], machine: &Machine) {
+    let start = Instant::now();
+    for client in clients {
+        client
+            .time_to_answer(machine.signature(), start, TIMEOUT)
+            .unwrap();
+    }
+}
+
+fn check_former_holder_that_still_replies(flags: &[&str]) {
+    let (rig, _agent) = start(flags);
+    let vips = vips();
+    let [former, holder] = [1, 2].map(|number| Machine::start(&rig.lab, number, &vips));
+    let (dead, serving) = (former.mac(), holder.mac());
+    former.claim(&vips);
+    let mut clients = Vec::new();
+    for vip in vips {
+        clients.push(Client::queries(
+            &rig.lab.pod_netns(Network(1)),
+            &[vip],
+            PACE,
+        ));
+        clients.push(Client::queries(rig.lab.node_netns(), &[vip], PACE));
+    }
+    wait_until_served(&clients, &former);
+    clients[0].keep_sending_for(Duration::from_secs(2));
+    holder.claim(&vips);
+    send(&rig, &vips.map(|vip| announcement(serving, vip)));
+    wait_until_served(&clients, &holder);
+    former.set_hung(true);
+    clients[0].keep_sending_for(Duration::from_secs(3));
+
+    // The former holder replies, as it does to a probe of OVN.
+    send(&rig, &vips.map(|vip| reply(dead, vip)));
+    clients[0].keep_sending_for(Duration::from_secs(10));
+    if flags.is_empty() {
+        let text = format!("from {serving}, which served this node's traffic, to {dead}");
+        provoke_incidents(
+            &rig,
+            vips.map(|vip| (format!("silent-host {vip}"), &*text)),
+            no_traffic,
+        );
+    }
+    for vip in vips {
+        assert_why(
+            &rig,
+            vip,
+            EXIT_FAULT,
+            &format!("sent only to {serving}, which serve"),
+        );
+        for row in rig.lab.mac_bindings(vip).unwrap() {
+            assert_eq!(row.mac, serving.to_string(), "{}", row.logical_port);
+        }
+        let mut ip = rig.lab.node_netns().command("ip");
+        let entry = run_checked(ip.args(["neigh", "show", &vip.to_string()]));
+        assert!(entry.contains(&serving.to_string()), "{entry}");
+    }
+    wait_until_served(&clients, &holder);
+
+    // Both hosts keep replying, which makes it a dispute.
+    let replies = vips.map(|vip| [reply(dead, vip), reply(serving, vip)]);
+    let text = format!("traffic is served by {serving}");
+    provoke_incidents(
+        &rig,
+        vips.map(|vip| (format!("address-disputed {vip}"), &*text)),
+        || send(&rig, replies.as_flattened()),
+    );
+    for incident in all_incidents(&rig) {
+        assert!(
+            !incident
+                .to_string()
+                .contains(&format!("Still using {serving}")),
+            "{incident}"
+        );
+    }
+}
+
+#[test]
+fn observer_names_the_serving_mac_and_why_keeps_it() {
+    check_former_holder_that_still_replies(&[]);
+}
+
+#[test]
+fn healing_agent_names_the_serving_mac_and_why_keeps_it() {
+    check_former_holder_that_still_replies(&["--heal"]);
+}
+
+#[test]
+fn steering_agent_names_the_serving_mac_and_why_keeps_it() {
+    check_former_holder_that_still_replies(&["--steer"]);
+}
+
+#[test]
+fn machine_that_takes_the_gateways_address_is_critical_until_why_undoes_it() {
+    let (rig, _agent) = start(&[]);
+    let mut marker = 2;
+    for (gateway, remote) in [
+        (IpAddr::from(GATEWAY_IPV4), "192.0.2.1"),
+        (GATEWAY_IPV6.into(), "2001:db8::1"),
+    ] {
+        let remote = remote.parse().unwrap();
+        rig.lab.add_external_host(remote).unwrap();
+        rig.ping(Network(1), remote);
+        with_responders(&rig.lab, &[(MAC_B, gateway)], Duration::ZERO, || {
+            // The gateway's own probe of the node would correct the routers, so let it pass first.
+            for _ in 0..5 {
+                marker += 1;
+                wait_for_counter_reading(&rig, marker);
+            }
+            rig.ping(Network(1), remote);
+            send(&rig, &[announcement(MAC_B, gateway)]);
+            let text = format!("which served this node's traffic, to {MAC_B}");
+            provoke_incidents(&rig, [(format!("silent-host {gateway}"), &*text)], || {
+                rig.lab
+                    .ping(Network(1), remote, Duration::from_secs(1))
+                    .unwrap();
+            });
+            assert_alert_fires(&rig, "NeighsteerNextHopFails", "cause='silent-host'");
+            assert_why(
+                &rig,
+                remote,
+                EXIT_FAULT,
+                &format!("nothing comes back from {MAC_B}"),
+            );
+            rig.ping(Network(1), remote);
+        })
+        .unwrap();
+    }
+}
+
+#[test]
+fn gateway_that_forwards_but_ignores_probes_is_not_critical() {
+    let (rig, _agent) = start(&["--heal"]);
+    let remote = ["192.0.2.1".parse().unwrap()];
+    rig.lab.add_external_host(remote[0]).unwrap();
+    let gateway = rig.lab.external_netns();
+    let _server = Server::start(gateway, &remote, 1);
+    let client = Client::queries(&rig.lab.pod_netns(Network(1)), &remote, PACE);
+    client.time_to_answer(1, Instant::now(), TIMEOUT).unwrap();
+    gateway.sysctl("net/ipv4/conf/all/arp_ignore", "8").unwrap();
+    let expected = (
+        format!("no-answer {GATEWAY_IPV4}"),
+        "has forwarded this node's latest traffic",
+    );
+    provoke_incidents(&rig, [expected], no_traffic);
+    let metrics = get_from_agent(&rig, "/metrics");
+    assert!(
+        metrics.contains("next_hop_incidents{cause=\"no-answer\"} 0"),
+        "{metrics}"
+    );
+}
+
+#[test]
+fn why_says_whether_a_host_or_a_load_balancer_answers() {
+    let (rig, _agent) = start(&[]);
+    let machine = Machine::start(&rig.lab, 1, &vips());
+    machine.set_hung(true);
+    machine.claim(&vips());
+    let client = Client::queries(&rig.lab.pod_netns(Network(1)), &vips(), PACE);
+    client.keep_sending_for(Duration::from_secs(4));
+    for vip in vips() {
+        assert_why(&rig, vip, EXIT_UNKNOWN, "has seen no packet come back");
+    }
+
+    let service = "172.18.7.9".parse().unwrap();
+    rig.nbctl(&["lb-add", "web", "172.18.7.9:80", "10.100.0.2:80"]);
+    rig.nbctl(&[
+        "set",
+        "load_balancer",
+        "web",
+        "external_ids:k8s.ovn.org/owner=shop/web",
+    ]);
+    assert_why(&rig, service, EXIT_UNKNOWN, "no other host answers");
+    machine.claim(&[service]);
+    assert_why(
+        &rig,
+        service,
+        EXIT_UNKNOWN,
+        &format!("answers from {}", machine.mac()),
+    );
+}
+
+#[test]
+fn node_address_on_the_uplink_is_named_by_status_doctor_and_why() {
+    let (rig, _agent) = start(&[]);
+    let uplink = rig.lab.uplink();
+    let commands =
+        format!("addr del {NODE_IPV4}/16 dev br-ex\naddr add {NODE_IPV4}/16 dev {uplink}\n");
+    rig.lab.node_netns().ip(&commands).unwrap();
+    let text = format!("{NODE_IPV4} is on the uplink {uplink} instead of br-ex");
+    provoke_incidents(&rig, [("old-mac this node".to_owned(), &*text)], no_traffic);
+    assert_why(&rig, GATEWAY_IPV4.into(), EXIT_FAULT, &text);
+    for output in [
+        rig.run(&["doctor"]),
+        rig.query(&["status"]).output().unwrap(),
+    ] {
+        assert_eq!(output.status.code(), Some(EXIT_FAULT), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(&text),
+            "{output:?}"
+        );
+    }
+}
