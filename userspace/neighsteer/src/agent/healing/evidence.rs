@@ -10,6 +10,7 @@ use std::{
     net::IpAddr,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use neighsteer_datapath::netlink::watch_neighbours;
@@ -17,13 +18,15 @@ use neighsteer_ovn::neighbours::{NeighbourTable, Path, Traffic};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::watch,
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
+    time::timeout,
 };
 
 use crate::{
     agent::{
         ebpf::attach::{Attachments, PathMaps},
         errors::format_error_chain,
+        monitor::kernel::host_interface,
     },
     datapath::paths::{PathReport, Paths},
     ids::Mac,
@@ -44,20 +47,45 @@ pub(super) struct Evidence {
     has_backlog: bool,
     /// Whether the program sees the traffic in both directions.
     tracks_paths: bool,
-    /// The host's interface and its neighbour entries. Dropping this ends the task that reads them.
+    /// The host's port and its neighbour entries. Dropping this ends the task that reads them.
     host_entries: Option<(Arc<str>, watch::Receiver<BTreeMap<IpAddr, Mac>>)>,
 }
 
-impl Evidence {
-    /// Follows the host's neighbour entries on `interface`, or stops.
-    pub(super) fn watch_host(&mut self, interface: Option<&Arc<str>>, tasks: &mut JoinSet<()>) {
-        if self.host_entries.as_ref().map(|(name, _)| name) == interface {
+/// Follows the entries of the interface that has the node's address, such as an accelerated VF. A DPU
+/// has no such interface.
+async fn watch_behind_representor(
+    group: Arc<BridgeGroup>,
+    entries: watch::Sender<BTreeMap<IpAddr, Mac>>,
+) {
+    const RETRY_PAUSE: Duration = Duration::from_secs(60);
+    loop {
+        let searched = Arc::clone(&group);
+        if let Ok(name) = spawn_blocking(move || host_interface(&searched)).await
+            && *name != *group.bridge
+        {
+            return watch_neighbours(name.into(), entries).await;
+        }
+        if timeout(RETRY_PAUSE, entries.closed()).await.is_ok() {
             return;
         }
-        self.host_entries = interface.map(|name| {
+    }
+}
+
+impl Evidence {
+    /// Follows the neighbour entries of the host on the bridge of `group`, or stops.
+    pub(super) fn watch_host(&mut self, group: Option<&BridgeGroup>, tasks: &mut JoinSet<()>) {
+        let port = group.map(|group| group.host.representor().unwrap_or(&group.bridge));
+        if self.host_entries.as_ref().map(|(name, _)| name) == port {
+            return;
+        }
+        self.host_entries = group.zip(port).map(|(group, port)| {
             let (sender, receiver) = watch::channel(BTreeMap::new());
-            tasks.spawn(watch_neighbours(Arc::clone(name), sender));
-            (Arc::clone(name), receiver)
+            if group.host.representor().is_some() {
+                tasks.spawn(watch_behind_representor(Arc::new(group.clone()), sender));
+            } else {
+                tasks.spawn(watch_neighbours(Arc::clone(port), sender));
+            }
+            (Arc::clone(port), receiver)
         });
     }
 

@@ -182,11 +182,10 @@ impl Healers {
             } else {
                 desired_state
             };
-            // Behind a representor, the host's entries are not those of the bridge's interface.
             let sends_probes = state == State::Active || is_steered(&group.bridge);
-            let host_interface =
-                Some(&group.bridge).filter(|_| sends_probes && group.host.representor().is_none());
-            bridge.evidence.watch_host(host_interface, &mut self.tasks);
+            bridge
+                .evidence
+                .watch_host(sends_probes.then_some(group), &mut self.tasks);
             if state != bridge.status.state {
                 tracing::info!(bridge = %group.bridge, reason, "healing is {state}");
                 // A missing right should show in the log before the first fault.
