@@ -39,14 +39,16 @@ impl Exception {
             play.last_move_at()
                 .is_some_and(|at| harm.at.since(at) <= 20_000 + MAX_REPLY_DELAY_MS)
         };
+        // If the announcer's reply to a probe comes right after, it needs no decision.
+        let is_chosen = harm.decision.map(Decision::follower_mac) == Some(harm.to);
+        let follows_announcement = play.missed_macs.iter().any(|&(mac, at)| {
+            mac == harm.to && (is_chosen || (at..=at.after(MAX_REPLY_DELAY_MS)).contains(&harm.at))
+        });
         if has_crossed && setup.mode == Mode::FanOut {
             Some(Self::RequestCrossesProbe)
         } else if harm.was_answered {
             None
-        } else if harm.decision.map(Decision::follower_mac) == Some(harm.to)
-            && !harm.from_host
-            && play.missed_macs.contains(&harm.to)
-        {
+        } else if !harm.from_host && follows_announcement {
             Some(Self::MissedAnnouncementIsWrong)
         } else if harm.decision == Some(Decision::Keep(harm.to))
             && setup.answers != Answers::Seen

@@ -152,8 +152,8 @@ impl Judge {
 pub(super) struct Play {
     pub(super) world: World,
     pub(super) history: History,
-    /// The senders of announcements that a router has missed.
-    pub(super) missed_macs: Vec<Mac>,
+    /// The senders of announcements that a router has missed, and when.
+    pub(super) missed_macs: Vec<(Mac, Millis)>,
     /// When a request for the node last arrived while a probe was being answered.
     pub(super) crossed_at: Option<Millis>,
     judge: Judge,
@@ -263,7 +263,7 @@ impl Play {
         play.judge.machines = machines;
         play.set_machines();
         if notice == Notice::MissedAnnouncement {
-            play.missed_macs.push(other.0);
+            play.missed_macs.push((other.0, play.world.now));
         } else if notice == Notice::Request && is_asking {
             play.crossed_at = Some(play.world.now);
         }
