@@ -11,10 +11,11 @@ use super::{
 };
 use crate::{
     frames::{
-        arp_announcement, broadcast_arp_request, neighbor_solicitation, unsolicited_advertisement,
+        arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,
+        unsolicited_advertisement,
     },
     healing::{MAX_OUTAGE, status},
-    lab::{NODE_IPV4, NODE_IPV6, Namespace, Network, wait_until},
+    lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Namespace, Network, wait_until},
     rig::{Rig, TIMEOUT},
 };
 
@@ -197,6 +198,20 @@ impl<'a> TwoMacs<'a> {
     pub fn bring_former_holder_back(&mut self) {
         self.first.claim(&self.addresses);
         self.fault = Fault::starting_now("former holder is back", MAX_HARM, MAX_HARM);
+    }
+
+    /// Sends the request to all hosts with which OVN probes a row of `network` after a minute.
+    pub fn probe_as_router(&self, network: Network) {
+        let lab = &self.rig.lab;
+        let port = lab.ofport(&network.patch_port()).unwrap();
+        for address in &self.addresses {
+            let frame = match *address {
+                IpAddr::V4(ip) => broadcast_arp_request(BRIDGE_MAC, NODE_IPV4, ip),
+                IpAddr::V6(ip) => neighbor_solicitation(BRIDGE_MAC, NODE_IPV6, ip),
+            };
+            let packet = format!("in_port={port} packet={} actions=table", hex(&frame));
+            lab.ofctl_on("br-ex", &["packet-out"], &[&packet]).unwrap();
+        }
     }
 
     fn announce_second(&self) {

@@ -42,6 +42,11 @@ fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
     moved_virtual.keep_sending_until(ABSENCE);
     moved_virtual.bring_former_holder_back();
     moved.bring_former_holder_back();
+    // Only a follower gets no replies that refresh its row.
+    if mode_flag == "--steer" {
+        moved_virtual.keep_sending_until(Duration::from_secs(2));
+        moved_virtual.probe_as_router(Network(1));
+    }
     let cases = [missed, many, requesting, moved, moved_virtual, stolen, slow];
     assert_outages_within_limits(&rig, &cases);
 }

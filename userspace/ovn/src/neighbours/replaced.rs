@@ -129,6 +129,7 @@ impl Replaced {
     /// Returns the record for `successor`, after `mac` has taken the address back from it.
     pub(super) fn after_return(
         self,
+        ip: IpAddr,
         (mac, successor): (Mac, Mac),
         is_proxy: bool,
         view: &impl View,
@@ -138,10 +139,12 @@ impl Replaced {
             .traffic((self.answered_path?, successor))?
             .is_answered_after(self.at);
         let is_late = now.since(self.at) >= UNPROVEN_MOVE_MS;
+        // Without the agent, the host would have resolved the successor for all routers by now.
+        let is_settled = is_late && (self.is_confirmed || view.host_mac(ip).is_some());
         let returns = match self.returns {
             _ if mac != self.mac => return None,
             // The successor is settled, so it is `mac` that must prove itself.
-            Return::AfterAbsence if is_late && self.is_confirmed && !is_proxy => Return::AfterTrial,
+            Return::AfterAbsence if is_settled && !is_proxy => Return::AfterTrial,
             Return::Overruled if is_late && has_served => Return::AfterTrial,
             Return::AfterAbsence => Return::OnTrial,
             Return::Overruled if has_served => Return::OnTrial,

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, mem, net::IpAddr};
 
 use super::{
-    Class, Decision, Event, Move, Probe, REPLY_WINDOW_MS, StaticBinding, Stray, Trigger, Update,
-    View,
+    Class, Decision, Event, Move, Path, Probe, REPLY_WINDOW_MS, StaticBinding, Stray, Trigger,
+    Update, View,
     checks::follow_up,
     entry::{Entry, RECENT_MS},
     next_hops::NextHops,
@@ -76,7 +76,7 @@ impl NeighbourTable {
             }
             // The next periodic probe must not overtake OVN's rows for an announcement.
             None if stored.is_none() && self.is_next_hop(ip) => {
-                entry.keep_until(now.after(RECENT_MS))
+                entry.keep_until(now.after(RECENT_MS));
             }
             None if stored.is_none() => return,
             None => {}
@@ -92,6 +92,7 @@ impl NeighbourTable {
             let replaced = stored.and_then(|stored| stored.replaced);
             entry.replaced = replaced.and_then(|replaced| {
                 replaced.after_return(
+                    ip,
                     (back, rival.mac),
                     self.next_hops.is_other_router(ip, rival.mac),
                     view,
@@ -367,6 +368,18 @@ impl NeighbourTable {
         entry.requested_at = Some(now);
         entry.keep_until(now.after(REPLY_WINDOW_MS));
         self.store(ip, entry);
+    }
+
+    /// Keeps `mac` against other replies to a follower's probe, unless it has stopped answering
+    /// traffic. Without steering, the replies to the host would refresh the row, and OVN would not probe.
+    pub(crate) fn on_follower_probe(&mut self, (ip, mac): Path, view: &impl View, now: Millis) {
+        let path = self.next_hops.deciding_path(ip, (ip, mac), view, now);
+        let has_stopped = view
+            .traffic(path)
+            .is_some_and(|seen| seen.answered_at.is_some_and(|at| seen.has_failed_since(at)));
+        if !has_stopped {
+            self.expect_replies(ip, now);
+        }
     }
 
     /// Forgets everything about `ip`, because its Node object has changed.

@@ -260,3 +260,52 @@ fn hosts_own_probe_decides_between_virtual_macs() {
     world.receive(HOST, Event::Stray(NEW_MAC, Stray::LearntBySource));
     assert_eq!(world.frames_in(6_000), []);
 }
+
+#[test]
+fn former_holder_only_gets_a_trial_against_a_successor_that_answers_from_another_mac() {
+    for mode in MODES {
+        let mut world = healthy(mode, 4, HOST, Host::two_way(OLD_MAC));
+        world.hosts.insert(HOST, vec![Host::arp_only(NEW_MAC)]);
+        world.advance_ms(60_000);
+        world
+            .hosts
+            .insert(HOST, [OLD_MAC, NEW_MAC].map(Host::arp_only).into());
+        world.advance_ms(3_500);
+        world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, NEW_MAC)));
+    }
+}
+
+#[test]
+fn former_holder_gains_nothing_by_its_reply_to_the_probe_of_a_follower() {
+    for repliers in [[OLD_MAC, NEW_MAC], [NEW_MAC, OLD_MAC]] {
+        let mut world = healthy(Mode::Steering, 4, HOST, Host::arp_only(NEW_MAC));
+        world
+            .hosts
+            .insert(HOST, repliers.map(Host::arp_only).into());
+        world
+            .healer
+            .on_follower_probe((HOST, NEW_MAC), &world.node, world.now);
+        for mac in repliers {
+            world.receive(HOST, Event::Reply(mac));
+        }
+        world.advance_ms(500);
+        world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, NEW_MAC)));
+    }
+}
+
+#[test]
+fn probe_of_a_follower_can_replace_a_mac_that_has_stopped_answering() {
+    let mut world = healthy(Mode::Steering, 4, HOST, Host::two_way(OLD_MAC));
+    world
+        .hosts
+        .insert(HOST, vec![Host::arp_only(OLD_MAC), Host::two_way(NEW_MAC)]);
+    world.advance_ms(50_000);
+    world
+        .healer
+        .on_follower_probe((HOST, OLD_MAC), &world.node, world.now);
+    for mac in [OLD_MAC, NEW_MAC] {
+        world.receive(HOST, Event::Reply(mac));
+    }
+    world.advance_ms(5_000);
+    assert!(world.all_have(HOST, NEW_MAC));
+}

@@ -34,6 +34,9 @@ pub struct Report {
     requests: BTreeMap<OfPort, BTreeMap<IpAddr, OnlyUnicast>>,
     /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
+    /// The first of several MACs that have replied for an address in `claims`. Linux keeps the first
+    /// ARP reply, and OVN the last.
+    first_repliers: BTreeMap<IpAddr, Mac>,
     /// Senders of multicast NS, which only the source can have learnt from. These are newer than
     /// any matching entry in `claims`.
     ns_senders: BTreeMap<IpAddr, Mac>,
@@ -67,10 +70,21 @@ impl Report {
     /// Records a frame that OVN would learn from, replacing any earlier one from the same sender.
     /// Returns `false` if it was dropped because `claims` is full.
     pub(super) fn add_claim(&mut self, claim: Announcement) -> bool {
-        let (ip, _) = claim.sender();
+        let (ip, mac) = claim.sender();
         let has_room = self.claims.len() < MAX_CLAIMS || self.claims.contains_key(&ip);
         if has_room {
-            self.claims.insert(ip, claim);
+            let is_reply = claim.is_unicast_reply();
+            let earlier = self.claims.insert(ip, claim);
+            let earlier_reply = earlier.filter(|earlier| is_reply && earlier.is_unicast_reply());
+            match earlier_reply.map(|reply| reply.sender()) {
+                Some((_, first)) if first != mac => {
+                    self.first_repliers.entry(ip).or_insert(first);
+                }
+                Some(_) => {}
+                None => {
+                    self.first_repliers.remove(&ip);
+                }
+            }
             self.ns_senders.remove(&ip);
             self.strays.remove(&ip);
         }
@@ -115,7 +129,10 @@ impl Report {
         });
         let strays = self.strays.iter();
         let ns_senders = self.ns_senders.iter();
-        claims
+        self.first_repliers
+            .iter()
+            .map(|(ip, mac)| (*ip, Event::Reply(*mac)))
+            .chain(claims)
             .chain(strays.map(|(ip, (mac, kind))| (*ip, Event::Stray(*mac, *kind))))
             .chain(ns_senders.map(|(ip, mac)| (*ip, Event::Solicitation(*mac))))
     }
@@ -127,6 +144,21 @@ impl Report {
         self.follower_requests(group)
             .filter(|(router, ip, _)| mirror.is_extra_request(&router.external_port, *ip))
             .map(|(_, ip, _)| ip)
+            .collect()
+    }
+
+    /// Returns the bindings that followers share with the source, and have probed with a request to
+    /// all hosts. Tell the neighbour table before the [events](Self::events).
+    #[must_use]
+    pub fn broadcast_probes(&self, group: &BridgeGroup, mirror: &Mirror) -> BTreeMap<IpAddr, Mac> {
+        self.follower_requests(group)
+            .filter(|(_, _, only_unicast)| !only_unicast)
+            .filter_map(|(router, ip, _)| {
+                Some((
+                    ip,
+                    mirror.mac_shared_with_source(&router.external_port, ip)?,
+                ))
+            })
             .collect()
     }
 

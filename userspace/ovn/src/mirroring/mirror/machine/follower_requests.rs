@@ -66,6 +66,14 @@ impl Mirror {
         })
     }
 
+    /// Returns the MAC that both the source and the follower on `port` have for `ip`, if any.
+    pub(crate) fn mac_shared_with_source(&self, port: &str, ip: IpAddr) -> Option<Mac> {
+        let slot = self.table.slot_of(port)?;
+        let mac = self.table.source_binding(ip)?.mac;
+        let row = self.table.follower_row(Key { ip, slot }, mac)?;
+        (row.mac == Some(mac)).then_some(mac)
+    }
+
     /// Drains the neighbours whose source binding was added or changed while a follower was
     /// waiting for them. At most 64 are collected between calls.
     pub fn take_resolved(&mut self) -> BTreeMap<IpAddr, Mac> {
