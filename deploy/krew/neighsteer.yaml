@@ -10,8 +10,8 @@ spec:
   description: |
     Queries the neighsteer agents of all nodes and merges their answers:
     status, incidents such as a duplicate address, why a pod cannot reach
-    an address, the room below Open vSwitch's resubmit limit, and support
-    bundles.
+    an address, which nodes have too many networks for ARP and IPv6
+    neighbour discovery (NDP) to work, and support bundles.
   caveats: |
     The cluster needs the neighsteer agents. You need the rights to list
     their pods and to forward their ports; pause, resume, check, doctor,

@@ -8,9 +8,11 @@ Requires: libc.so.6(GLIBC_@LIBC@)(64bit) libgcc_s.so.1()(64bit)
 AutoReqProv: no
 
 %description
-With many user-defined networks, Open vSwitch copies each ARP and NDP frame for the node to every gateway router, until it
-gives up. This agent steers them to one router, mirrors what it learns to the others, and says what is wrong on the external
-network.
+This node agent watches the uplink with an eBPF program, and reports faults
+such as a duplicate address. It can heal: if a neighbour changes its MAC
+silently, the agent finds the new one. It can also steer: instead of a copy
+for the gateway router of every user-defined network, one router gets each ARP
+and IPv6 neighbour discovery (NDP) frame, and the others use what it learns.
 
 After `systemctl enable --now neighsteer` it observes until /etc/neighsteer/config.toml says otherwise.
 

@@ -105,9 +105,9 @@ pub(crate) enum Command {
     Check,
     /// Check on each node that everything is in place for the agent
     Doctor,
-    /// Check each node's bridges, and count their resubmits
+    /// Check each node's bridges, and count flow lookups
     Audit(BridgeArgs),
-    /// Compare the followers' MAC bindings with the source's
+    /// Show which gateway routers lack a MAC binding
     Bindings(BridgeArgs),
     /// Make the selected agents remove their flows and rows, until `resume` or a reboot
     Pause {

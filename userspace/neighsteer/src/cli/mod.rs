@@ -47,11 +47,17 @@ Examples:
   neighsteer neighbors             the hosts on the external network, with their MACs
   neighsteer events                ARP and NDP events, as they happen
   neighsteer why blue 172.18.0.9   why a network cannot reach an address
-  neighsteer bindings              which followers lack which binding
+  neighsteer bindings              which routers lack which binding
   neighsteer audit                 whether this node needs steering
   neighsteer doctor                whether this node has what the agent needs
   neighsteer bundle                record the node in one file, for a bug report
   neighsteer cleanup               remove neighsteer's changes from the node
+
+Terms:
+  binding   a neighbour's IP address and MAC, in OVN's table MAC_Binding
+  heal      probe a neighbour that has stopped answering, and correct its MAC
+  steer     send ARP and NDP to one gateway router (the source) instead of all
+  mirror    give the source's bindings to the other routers (the followers)
 
 Exit codes: 0 on success, 1 if the command found a problem, 2 if it failed (see standard error)."
 )]
@@ -81,6 +87,10 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the daemon: observe, heal or steer
+    ///
+    /// Steering sends ARP and NDP to one gateway router, the source. The other routers are its
+    /// followers, and the mirror gives them its MAC bindings. Each user-defined network (UDN) has
+    /// one router.
     Agent(Box<commands::agent::AgentArgs>),
     /// Show the state of the running agent
     Status(commands::status::StatusArgs),
@@ -104,7 +114,10 @@ enum Command {
     Classify(commands::classify::ClassifyArgs),
     /// Show a bridge's desired flows, or compare them with the installed ones
     Flows(commands::flows::FlowsArgs),
-    /// Show the source's bindings, and which followers lack them
+    /// Show which gateway routers lack a neighbour's MAC binding
+    ///
+    /// This command compares the router that receives ARP and NDP (the source) with the other
+    /// routers (the followers).
     Bindings(commands::bindings::BindingsArgs),
     /// Show the hosts on the external network, and their MAC bindings
     ///
@@ -122,14 +135,14 @@ enum Command {
     /// Show which gateway routers share a bridge, and which are left out
     ///
     /// This command reads the databases once and writes nothing. If an agent is running, the output
-    /// also shows how the followers resolve node IPs.
+    /// also shows how the routers resolve node IPs.
     Topology(commands::topology::TopologyArgs),
-    /// Say whether each bridge needs steering, and how it differs from OKEP-6691
+    /// Say whether each bridge needs healing or steering
     ///
-    /// The comparison assumes that steering is on. This command reads flows (with any cookie), port
-    /// flags, the forwarding table and addresses of every bridge that gateway routers share. It
-    /// also traces how the bridge would handle unicast and broadcast ARP, and unicast and multicast
-    /// Neighbor Advertisements. It sends, learns and changes nothing.
+    /// This command also compares each bridge that gateway routers share with OKEP-6691, which is
+    /// OVN-Kubernetes' design for steering. It reads flows (with any cookie), port flags, the
+    /// forwarding table and addresses, and traces ARP and Neighbor Advertisements. It sends, learns
+    /// and changes nothing.
     ///
     /// A finding is a rule of OKEP-6691 that does not hold, a flow that hands neighbour or
     /// multicast traffic to several gateway routers, or a frame that needs more than Open vSwitch's

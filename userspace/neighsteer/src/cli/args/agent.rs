@@ -193,9 +193,9 @@ fn parse_loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {
-    /// auto: followers use the source's bindings, and get rows for next hops and the neighbours
-    /// that they keep using. all: every follower gets a row for every neighbour. asked: a follower
-    /// gets next hops, and resolves other neighbours when it needs them
+    /// Which routers get a row for a known neighbour. auto: those that keep using it, while the
+    /// others share one row. all: every router. asked: those that resolve it. Every router gets
+    /// rows for its next hops
     #[arg(
         long = "mirror",
         value_enum,

@@ -19,8 +19,8 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
-    /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of
-    /// manifests. It provides the other nodes' addresses and MACs [default: none]
+    /// Where to read Node and UplinkState objects: `kubernetes`, or a file or directory of
+    /// manifests. They give the other nodes' addresses and MACs [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
     nodes: Option<PathBuf>,
     /// The kubeconfig for the API server [default: the service account of the pod]

@@ -19,7 +19,7 @@ Examples:
   neighsteer agent --heal
       also heal stale MACs, without writing any flows or rows
   neighsteer agent --steer
-      also steer unicast ARP and NDP to the source, and mirror its bindings to the followers
+      also steer ARP and NDP to one gateway router, and mirror its bindings to the others
   neighsteer agent --steer --nodes kubernetes --node-bindings static
       also give every follower static bindings of the other nodes
   neighsteer agent --steer --dry-run
