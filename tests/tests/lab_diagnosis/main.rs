@@ -9,6 +9,7 @@ mod files;
 mod kubectl;
 mod page;
 mod read_only;
+mod readme;
 mod running_agent;
 mod verdict;
 mod why;

@@ -139,16 +139,16 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
             json!([]),
             "elements overflow at a width of {width} px"
         );
-        // Optionally save screenshots, which are used to update docs/page.png.
-        if let Some(dir) = std::env::var_os("PAGE_SCREENSHOTS") {
-            let file = std::path::Path::new(&dir).join(format!("{width}.png.base64"));
-            std::fs::write(file, browser.screenshot().unwrap()).unwrap();
-        }
     }
 }
 
 /// Waits until the elements that `selector` finds contain `expected`. Each attempt runs `traffic`.
-fn wait_for_text(browser: &mut Browser, selector: &str, expected: &str, traffic: impl Fn()) {
+pub(crate) fn wait_for_text(
+    browser: &mut Browser,
+    selector: &str,
+    expected: &str,
+    traffic: impl Fn(),
+) {
     wait_until(
         TIMEOUT * 2,
         format_args!("{expected} in {selector}"),

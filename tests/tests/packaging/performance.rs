@@ -298,5 +298,14 @@ fn readme_figures_match_committed_run() {
             ["–".to_owned(), format!("{value:.decimals$} {unit}")],
         );
     }
+    for (chart, x, unit) in [
+        ("vswitchd-cpu", network_count, "s"),
+        ("rest-vswitchd", X::from("500"), "%"),
+        ("rest-stall", X::from("500"), "ms"),
+        ("busy-vswitchd", X::from("first contacts"), "s"),
+    ] {
+        let cell = |variant: &str| format!("{:.1} {unit}", median(chart, variant, &x).unwrap());
+        expect_row(chart, [variant::NO_AGENT, variant::DEFAULT].map(cell));
+    }
     assert!(missing.is_empty(), "the README is missing {missing:#?}");
 }
