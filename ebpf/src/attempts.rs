@@ -9,7 +9,7 @@
 //! A "service" is one TCP port, or ICMP echo, on a remote host. Silence from a service that has
 //! answered before is counted separately, because a firewall is unlikely to explain it.
 
-use aya_ebpf::{btf_maps::Array, helpers::bpf_ktime_get_coarse_ns, macros::btf_map};
+use aya_ebpf::{btf_maps::Array, macros::btf_map};
 use neighsteer_common::{
     Frame,
     abi::{
@@ -19,7 +19,7 @@ use neighsteer_common::{
     data,
 };
 
-use crate::mac_number;
+use crate::{clock, mac_number};
 
 /// How many packets from a MAC are inspected after a second or later unanswered SYN or echo
 /// request. One is not enough: other addresses may send from that MAC too.
@@ -117,8 +117,7 @@ pub fn note_sent_packet<F: Frame>(frame: &F) -> Option<()> {
             &mut *ANSWERED.get_ptr_mut(answered_slot(service.id))?,
         )
     };
-    // SAFETY: this helper takes no arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
+    let now = clock::now_ns();
 
     // Claim the slot, and restart the count after a pause or a change of MAC.
     let has_recent_attempt =
@@ -234,8 +233,7 @@ pub fn note_received_packet<F: Frame>(frame: &F) -> Option<()> {
     if attempts.count > 0 {
         attempts.count = 0;
         attempts.answered_by = mac;
-        // SAFETY: this helper takes no arguments.
-        expected.packet_ns = unsafe { bpf_ktime_get_coarse_ns() };
+        expected.packet_ns = clock::now_ns();
     }
 
     // If the packet answers an attempt, remember that its service responds.

@@ -4,11 +4,13 @@
 
 pub mod account;
 pub mod attempts;
+pub mod clock;
 pub mod events;
 #[cfg(feature = "log")]
 pub mod log;
 pub mod mac_changes;
 pub mod packet;
+pub mod peers;
 pub mod reachability;
 pub mod recent;
 pub mod recognise;

@@ -9,7 +9,6 @@
 
 use aya_ebpf::{
     bindings::{TC_ACT_SHOT, TC_ACT_UNSPEC, xdp_action},
-    helpers::bpf_ktime_get_coarse_ns,
     macros::{classifier, xdp},
     programs::{TcContext, XdpContext},
 };
@@ -17,9 +16,10 @@ use neighsteer_common::{
     Decision, Frame as _, Kind, Notes, ParsedHeaders, Validate, Verdict, abi::Direction, data,
 };
 use neighsteer_ebpf::{
-    account, attempts, events, mac_changes, mac_number,
+    account, attempts, clock, events, mac_changes, mac_number,
     packet::{Context, LinearData, Packet, ParsedPacket},
-    reachability::{self, PacketRole},
+    peers,
+    reachability::{self, EgressEnd, PacketRole},
     recent::{self, Flow},
     recognise::Scratch,
     settings::{is_uplink, judge, mac_and_vlan, settings},
@@ -69,7 +69,7 @@ fn tc_first_of_tick(context: TcContext, flow: Flow) -> i32 {
     if source_mac.is_some_and(attempts::is_sampled) {
         tc_note_attempt(copy(&context));
     }
-    tc_note_path(context, PacketRole::Data);
+    tc_note_path_and_peer(context, PacketRole::Data);
     TC_ACT_UNSPEC
 }
 
@@ -105,7 +105,7 @@ fn tc_note_other(context: TcContext) {
     } else {
         PacketRole::Data
     };
-    tc_note_path(context, role);
+    tc_note_path_and_peer(context, role);
 }
 
 /// Returns whether [`attempts`] has recorded the packet as an attempt or an answer.
@@ -114,14 +114,29 @@ fn tc_note_attempt(context: TcContext) -> bool {
     track_attempts(&context).is_some()
 }
 
+#[inline(always)]
+fn tc_note_path_and_peer(context: TcContext, role: PacketRole) {
+    let end = tc_note_path(copy(&context), role);
+    if end != EgressEnd::None {
+        tc_note_peer(context, role, end == EgressEnd::Source);
+    }
+}
+
+#[inline(never)]
+fn tc_note_peer(context: TcContext, role: PacketRole, is_sent: bool) {
+    peers::note_packet(&Packet(&context), role, is_sent);
+}
+
 /// Passes a packet to [`reachability`], and makes sure that an answer to the packet is seen.
 #[inline(never)]
-fn tc_note_path(context: TcContext, role: PacketRole) {
+fn tc_note_path(context: TcContext, role: PacketRole) -> EgressEnd {
     let frame = Packet(&context);
-    let is_new_path = reachability::note_packet(&frame, role) == Some(true);
+    let (is_new_path, end) =
+        reachability::note_packet(&frame, role).unwrap_or((false, EgressEnd::None));
     if is_new_path || (role == PacketRole::Attempt && context.is_outgoing()) {
         recent::forget_replies(&frame);
     }
+    end
 }
 
 /// Returned by [`tc_inspect`] instead of a tc action when the frame is neither ARP nor NDP.
@@ -202,8 +217,7 @@ fn process_neighbour_frame<C: Context>(context: &C) -> Option<Classified> {
     }
     scratch.set_verdict(verdict);
 
-    // SAFETY: this helper takes no arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
+    let now = clock::now_ns();
     count_frame(context, scratch, now);
     // A frame that leaves by a port other than the uplink was already seen at its ingress port.
     if is_uplink() || !context.is_outgoing() {

@@ -8,7 +8,7 @@ use core::ptr;
 use aya_ebpf::{
     bindings::BPF_RB_AVAIL_DATA,
     btf_maps::{Array, HashMap, RingBuf},
-    helpers::{bpf_ktime_get_coarse_ns, bpf_ringbuf_query},
+    helpers::bpf_ringbuf_query,
     macros::btf_map,
 };
 use neighsteer_common::{
@@ -19,15 +19,15 @@ use neighsteer_common::{
     },
 };
 
-use crate::{mac_number, settings::mac_and_vlan};
+use crate::{clock, mac_number, settings::mac_and_vlan};
 
 /// Selects the paths to track. Nothing is tracked until the agent writes a non-zero seed.
 #[btf_map]
-static PATH_SCOPE: Array<Scope, 1> = Array::new();
+pub(crate) static PATH_SCOPE: Array<Scope, 1> = Array::new();
 
 /// The state of each tracked path, indexed by `PathKey::set`.
 #[btf_map]
-static PATHS: Array<PathSet, PATH_SETS> = Array::new();
+pub(crate) static PATHS: Array<PathSet, PATH_SETS> = Array::new();
 
 /// Maps each address that the agent is probing to the probed MAC, as a [`mac_number`] that may
 /// have the flag [`REPLACED`].
@@ -54,6 +54,17 @@ pub enum PacketRole {
     Data,
 }
 
+/// Which end of a packet may be an EgressIP of this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum EgressEnd {
+    /// Neither end.
+    None,
+    /// The source.
+    Source,
+    /// The destination.
+    Destination,
+}
+
 /// The part of [`PATH_REPORTS`] that a report may use. Half of the ring is reserved for replies
 /// from probed MACs, so that a flood cannot make a live MAC appear silent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,9 +79,10 @@ enum Room {
 /// The direction is derived from the MACs, because a hairpinned packet looks like an incoming one
 /// at egress.
 ///
-/// Returns whether the packet was sent on a path without a slot, or `None` if it is not tracked.
+/// Returns whether the packet was sent on a path without a slot, and where its EgressIP is. Returns
+/// `None` if the packet is not tracked.
 #[inline(always)]
-pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<bool> {
+pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, EgressEnd)> {
     let scope = PATH_SCOPE.get(0).filter(|scope| scope.seed != 0)?;
     let (bridge_mac, vlan) = mac_and_vlan();
     // Load each MAC as an 8-byte word, and shift out the two bytes that belong to the other MAC.
@@ -113,11 +125,17 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<bool> {
         let key = PathKey::new(scope.seed, remote, mac);
         is_new |= note_path(key, is_sent, role, unanswered(Report::UNANSWERED));
     }
-    if subnet.may_be_egress_ip(local) {
-        let key = PathKey::new(scope.seed, local, bridge_mac);
-        is_new |= note_path(key, is_sent, role, unanswered(Report::UNANSWERED_SOURCE));
+    if !subnet.may_be_egress_ip(local) {
+        return Some((is_new, EgressEnd::None));
     }
-    Some(is_new)
+    let key = PathKey::new(scope.seed, local, bridge_mac);
+    is_new |= note_path(key, is_sent, role, unanswered(Report::UNANSWERED_SOURCE));
+    let end = if is_sent {
+        EgressEnd::Source
+    } else {
+        EgressEnd::Destination
+    };
+    Some((is_new, end))
 }
 
 /// Records a packet on a path, and queues `report` if the path is unanswered. Returns whether the
@@ -130,8 +148,7 @@ fn note_path(key: PathKey, is_sent: bool, role: PacketRole, report: Report) -> b
     // SAFETY: array values are never freed. If two CPUs race, the slot is corrected on the next
     // tick.
     let set = unsafe { &mut *set };
-    // SAFETY: this helper takes no arguments.
-    let now = (unsafe { bpf_ktime_get_coarse_ns() } >> TICK_SHIFT) as u32;
+    let now = (clock::now_ns() >> TICK_SHIFT) as u32;
     if !is_sent {
         set.note_received(key.id, now);
         return false;

@@ -8,14 +8,14 @@
 //! Ticks come from a clock that costs a helper call. The verifier turns `bpf_jiffies64` into a
 //! load, so an entry holds the last jiffy of its tick.
 
-use aya_ebpf::helpers::{bpf_jiffies64, bpf_ktime_get_coarse_ns};
+use aya_ebpf::helpers::bpf_jiffies64;
 use neighsteer_common::{
     Frame, data,
     reachability::{Addresses, LONGEST_JIFFY_NS, jiffies_left_in_tick},
     wire,
 };
 
-use crate::packet::LinearData;
+use crate::{clock, packet::LinearData};
 
 const SETS: usize = 16_384;
 /// The number of flows in a set. All packets of a further flow take the slow path.
@@ -132,11 +132,11 @@ impl Flow {
         // The lower half of a distance does not depend on the hashes.
         let has_expired = |way: &usize| u64::from(self.distance(*way) as u32) >= MAX_JIFFIES;
         if let Some(way) = (0..WAYS).find(has_expired) {
-            // SAFETY: the helper takes no arguments, `JIFFY_NS` is a static, and `way` is in the
-            // set. If two CPUs race, one flow takes the slow path once more.
+            // SAFETY: `JIFFY_NS` is a static, and `way` is in the set. If two CPUs race, one flow
+            // takes the slow path once more.
             unsafe {
                 let jiffy_ns = (&raw const JIFFY_NS).read_volatile();
-                let left = jiffies_left_in_tick(bpf_ktime_get_coarse_ns(), jiffy_ns);
+                let left = jiffies_left_in_tick(clock::now_ns(), jiffy_ns);
                 self.set
                     .add(way)
                     .write_volatile(self.entry.wrapping_add(left));

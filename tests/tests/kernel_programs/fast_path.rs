@@ -134,3 +134,18 @@ fn packet_on_another_vlan_or_before_the_path_began_hides_no_answer() {
         .unwrap();
     }
 }
+
+/// A timestamp of the precise clock, which costs more, would be ahead of the coarse clock.
+#[test]
+fn loader_chooses_the_coarse_clock() {
+    let Some(_pair) = VethPair::new() else { return };
+    let mut programs = Programs::open(SHIPPED, Some(&POLICY), None).unwrap();
+    programs.load_tc(TC_INGRESS).unwrap();
+    for _ in 0..10 {
+        let before = now_ns();
+        programs.run_tc(TC_INGRESS, &arp_reply(BRIDGE_MAC)).unwrap();
+        let after = now_ns();
+        let (_, counter) = programs.counters().unwrap()[0];
+        assert!((before..=after).contains(&counter.last_seen_ns));
+    }
+}

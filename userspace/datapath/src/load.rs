@@ -12,7 +12,8 @@ use std::{
 use aya::{
     Ebpf, EbpfLoader,
     maps::{MapData, MapError},
-    programs::{Program, ProgramError, SchedClassifier, TcAttachType, Xdp},
+    programs::{Program, ProgramError, ProgramType, SchedClassifier, TcAttachType, Xdp},
+    sys::{BpfHelper, is_helper_supported},
 };
 use neighsteer_common::{
     NodeAddresses, Policy, Validate,
@@ -35,6 +36,9 @@ use super::{
 
 /// The eBPF object file that is embedded in this binary.
 pub static OBJECT: &[u8] = aya::include_bytes_aligned!(env!("NEIGHSTEER_BPF_OBJECT_FILE"));
+
+/// The global with which the loader chooses the programs' clock.
+const HAS_COARSE_CLOCK: &str = "HAS_COARSE_CLOCK";
 
 /// Runs an uplink's program through the kernel's verifier. Nothing is attached or pinned.
 ///
@@ -74,6 +78,13 @@ pub fn has_tcx() -> Option<bool> {
     }
 }
 
+/// Asks the kernel whether programs can read the coarse clock. Without an answer, they read the
+/// precise clock, which costs more but works on every kernel.
+fn has_coarse_clock() -> bool {
+    let helper = BpfHelper::BPF_FUNC_ktime_get_coarse_ns;
+    is_helper_supported(ProgramType::SchedClassifier, helper).unwrap_or(false)
+}
+
 /// Returns a loader that sets all of the programs' read-only globals.
 #[doc(hidden)]
 #[must_use]
@@ -85,11 +96,16 @@ pub fn loader(settings: &Settings) -> EbpfLoader<'_> {
         })
     });
     static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(FLOW_SEED) | 1);
+    let is_coarse: &u64 = if has_coarse_clock() { &1 } else { &0 };
 
     let mut loader = EbpfLoader::new();
     loader.override_global(abi::SETTINGS, settings, /* must_exist */ true);
     // The objects of earlier releases have the same ABI, but lack these globals.
-    for (name, value) in [(JIFFY_NS, &*JIFFY), (FLOW_SEED, &*SEED)] {
+    for (name, value) in [
+        (JIFFY_NS, &*JIFFY),
+        (FLOW_SEED, &*SEED),
+        (HAS_COARSE_CLOCK, is_coarse),
+    ] {
         loader.override_global(name, value, /* must_exist */ false);
     }
     loader

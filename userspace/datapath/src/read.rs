@@ -378,6 +378,7 @@ pub(crate) fn open<T>(
 }
 
 /// Reads the clock used by the eBPF programs, in ns since boot, excluding time spent suspended.
+/// Before Linux 5.11 they read the precise clock, which is a few milliseconds ahead of this one.
 #[must_use]
 pub fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).map_or(Duration::ZERO, Duration::from);

@@ -8,12 +8,12 @@ use super::hook::Hook;
 /// The maximum number of characters quoted from the verifier's log.
 const MAX_REASON_CHARS: usize = 120;
 
-/// Returns the minimum Linux version for a hook. Both programs need `bpf_ktime_get_coarse_ns`, and
-/// XDP also needs `bpf_xdp_load_bytes` and multi-buffer support. Vendor kernels may backport these,
+/// Returns the minimum Linux version for a hook. For tc, it is the oldest that the tests run.
+/// XDP needs `bpf_xdp_load_bytes` and multi-buffer support. Vendor kernels may backport these,
 /// so this is only used to explain a failure.
 const fn min_kernel(hook: Hook) -> (u32, u32) {
     match hook {
-        Hook::Tc => (5, 11),
+        Hook::Tc => (5, 10),
         Hook::Xdp => (5, 18),
     }
 }
@@ -72,8 +72,8 @@ mod tests {
                stack depth 152\nprocessed 301 insns (limit 1000000) max_states_per_insn 0\n";
         let message_for = |hook, release, log| explain(hook, release, &Errno::EINVAL.into(), log);
         assert_eq!(
-            message_for(Hook::Tc, "5.10.0-32-amd64", &log),
-            "tc needs Linux 5.11 or newer, but this is 5.10.0-32-amd64 (invalid func unknown#160)"
+            message_for(Hook::Tc, "5.9.0-5-amd64", &log),
+            "tc needs Linux 5.10 or newer, but this is 5.9.0-5-amd64 (invalid func unknown#160)"
         );
         // Kernels before 5.18 reject the multi-buffer flag without running the verifier.
         assert_eq!(
