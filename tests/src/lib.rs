@@ -7,6 +7,7 @@
 
 pub mod apiserver;
 pub mod browser;
+pub mod bursts;
 pub mod busy;
 pub mod cable;
 pub mod certificates;

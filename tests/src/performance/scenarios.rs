@@ -162,11 +162,12 @@ pub const SCENARIOS: &[Scenario] = &[
                Alternating pings stop the agent for every other ping, and give the most reliable ratio.",
         details: "The variants differ only in the program that writes the routers' MAC bindings. \
                A connection is timed until the host resets it. The connection during a burst uses TCP too, and the burst exceeds \
-               OVN's meter.",
+               OVN's meter. For 24 neighbours at once, the baseline is the default network's pod while the agent is stopped.",
         // The last word of each name is the background load, so `nothing` means an idle node.
         charts: &[
             line_chart("ping-new-nothing", "New neighbour", UDNS),
             line_chart("ping-together-nothing", "New neighbour, 7 UDNs × 2 connections at once", UDNS),
+            line_chart("ping-many-nothing", "24 new neighbours at once, slowest connection", UDNS),
             line_chart("ping-known-nothing", "Neighbour that the source knows", UDNS),
             line_chart("ping-new-burst", "New neighbour, during a burst of 50 others", UDNS),
             line_chart("ping-new-refreshes", "New neighbour, while 50 are refreshed", UDNS),

@@ -3,6 +3,7 @@
 //! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
 //! routers on its bridge are followers.
 
+mod bursts;
 mod corrections;
 mod idle;
 mod known_neighbours;

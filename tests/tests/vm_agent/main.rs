@@ -3,7 +3,9 @@
 
 mod bare_metal;
 mod bond;
+mod bursts;
 mod costs;
+mod dpu;
 mod healing;
 mod ovs_bond;
 mod redirect;

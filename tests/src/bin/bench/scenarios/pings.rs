@@ -42,6 +42,10 @@ const KINDS: [MirrorKind; 3] = [
 ];
 /// Chart name for the simultaneous connection measurements.
 const SIMULTANEOUS_CHART: &str = "together";
+/// Chart name for one pod's connections to [`MANY_HOSTS`] new hosts at once.
+const MANY_HOSTS_CHART: &str = "many";
+/// Just within OVN's meter, so the default network needs no retry.
+const MANY_HOSTS: usize = 24;
 
 /// Background load applied while the pod pings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -176,7 +180,37 @@ impl PingBenchmark<'_> {
         if self.load == Load::Idle && kind != MirrorKind::SteeringOnly {
             self.measure_simultaneous(kind.name(), mirror, ping_count)?;
         }
+        if self.load == Load::Idle && kind == MirrorKind::Default {
+            for _ in 0..ping_count.min(MAX_BURSTS_PER_TURN) {
+                let time = self.connect_to_many(Network::DEFAULT, mirror)?;
+                self.record(MANY_HOSTS_CHART, variant::NO_AGENT, time);
+                let time = self.connect_to_many(pod, mirror)?;
+                self.record(MANY_HOSTS_CHART, kind.name(), time);
+            }
+        }
         Ok(())
+    }
+
+    /// Connects a pod to many unresolved neighbours at once, and returns the slowest time.
+    fn connect_to_many(
+        &mut self,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+    ) -> anyhow::Result<Option<Duration>> {
+        let mut pairs = Vec::new();
+        for _ in 0..MANY_HOSTS {
+            pairs.push((pod, self.add_host()?.into()));
+        }
+        self.settle(mirror)?;
+        control_plane::wait_for_meter_refill();
+        let times = pausing_for_baseline(pod, mirror, || {
+            Ok(self.lab.connect_pairs(&pairs, PING_TIMEOUT)?)
+        })?;
+        for (_, host) in pairs {
+            self.lab.remove_external_host(host)?;
+        }
+        let times: Option<Vec<_>> = times.into_iter().collect();
+        Ok(times.into_iter().flatten().max())
     }
 
     /// Connects to an unresolved neighbour from pods on several networks simultaneously.
@@ -229,8 +263,7 @@ impl PingBenchmark<'_> {
         Ok(())
     }
 
-    /// Pings a neighbour that no router has resolved. The mirror is paused for pings from the
-    /// default network, which serve as the baseline for OVN alone.
+    /// Pings a neighbour that no router has resolved.
     fn ping_new(
         &mut self,
         pod: Network,
@@ -238,20 +271,7 @@ impl PingBenchmark<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?;
         self.settle(mirror)?;
-        let pid_to_pause = if pod == Network::DEFAULT {
-            mirror.pid().map(|pid| Pid::from_raw(pid.cast_signed()))
-        } else {
-            None
-        };
-        let signal_mirror = |signal| match pid_to_pause {
-            Some(pid) => kill(pid, signal),
-            None => Ok(()),
-        };
-
-        signal_mirror(Signal::SIGSTOP)?;
-        // Resume the mirror even if the ping fails.
-        let time = self.time_first_contact(pod, host);
-        signal_mirror(Signal::SIGCONT)?;
+        let time = pausing_for_baseline(pod, mirror, || self.time_first_contact(pod, host));
         self.lab.remove_external_host(host.into())?;
         time
     }
@@ -321,6 +341,30 @@ impl PingBenchmark<'_> {
         }
         Ok(())
     }
+}
+
+/// Runs `measure`. The mirror is paused if `pod` is in the default network, which serves as the
+/// baseline for OVN alone.
+fn pausing_for_baseline<T>(
+    pod: Network,
+    mirror: &Mirror<'_>,
+    measure: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let pid_to_pause = if pod == Network::DEFAULT {
+        mirror.pid().map(|pid| Pid::from_raw(pid.cast_signed()))
+    } else {
+        None
+    };
+    let signal_mirror = |signal| match pid_to_pause {
+        Some(pid) => kill(pid, signal),
+        None => Ok(()),
+    };
+
+    signal_mirror(Signal::SIGSTOP)?;
+    // Resume the mirror even if the measurement fails.
+    let result = measure();
+    signal_mirror(Signal::SIGCONT)?;
+    result
 }
 
 fn reply((mac, ip): (Mac, Ipv4Addr)) -> Vec<u8> {

@@ -95,6 +95,10 @@ impl Driver {
             self.resolvers
                 .send_row_event(Some(bridge), RowEvent::Known(ip, mac));
         }
+        for (ip, port) in report.apply_withheld_replies(group, mirror, now) {
+            self.resolvers
+                .send_row_event(Some(bridge), RowEvent::Declined(ip, port));
+        }
     }
 
     /// Passes each table the announcements that only the eBPF program's counters show, so that
@@ -135,12 +139,21 @@ impl Driver {
         }
     }
 
-    /// Notifies the resolvers when a source learns a binding that followers are waiting for, then
-    /// updates the leases.
+    /// Notifies the resolvers when a source learns a binding that followers are waiting for, or the
+    /// mirror gives up a copy. Then updates the leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             self.resolvers
                 .send_row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
+        }
+        if let Some(mirrors) = &mut self.mirrors {
+            let now = mirrors.now();
+            for (bridge, mirror) in mirrors.iter_mut() {
+                for (ip, port) in mirror.decline_overdue_copies(now) {
+                    self.resolvers
+                        .send_row_event(Some(bridge), RowEvent::Declined(ip, port));
+                }
+            }
         }
         self.resolvers
             .update_request_filtering(&self.manager_behaviours.borrow());

@@ -16,6 +16,9 @@ const LEARNING_MS: u64 = 2_000;
 const COPY_DELAY_MS: u64 = 500;
 /// How much longer those copies are held back after a requested row appears.
 const QUIET_MS: u64 = 50;
+/// Replaces [`QUIET_MS`] in a burst. OVN sends a buffered packet before the row's flow is in the
+/// datapath, and copies for all routers would delay that flow while the next packets need it.
+const BURST_QUIET_MS: u64 = 1_000;
 /// Capacity of each router's token bucket, i.e. the largest burst of new addresses that is tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
@@ -65,6 +68,8 @@ pub(super) struct Requests {
     budgets: BTreeMap<Slot, Budget>,
     /// When OVN last created a requested row for each neighbour.
     row_created_at: BTreeMap<IpAddr, Millis>,
+    /// [`BURST_QUIET_MS`] after the mirror last agreed to write a requested row.
+    burst_ends_at: Millis,
 }
 
 impl Requests {
@@ -109,6 +114,18 @@ impl Requests {
         }
     }
 
+    /// Records that the mirror writes a requested row, because routers request many at once.
+    pub(super) const fn record_burst(&mut self, now: Millis) {
+        self.burst_ends_at = now.after(BURST_QUIET_MS);
+    }
+
+    /// Records that a waiting router gets its reply only now, so OVN may be creating its row.
+    pub(super) fn record_relayed_reply(&mut self, key: Key, now: Millis) {
+        if let Some(request) = self.waiting.get_mut(&key) {
+            request.learning_deadline = now.after(LEARNING_MS);
+        }
+    }
+
     /// Returns the deadline for OVN to create this row, which may have passed, or `None` if the
     /// router is not waiting. Inserting a duplicate would fail ovn-controller's transaction and
     /// force a full recompute.
@@ -136,7 +153,10 @@ impl Requests {
         } else {
             *self.row_created_at.get(&ip)?
         };
-        let until = last_activity.after(QUIET_MS);
+        let until = self.burst_ends_at.clamp(
+            last_activity.after(QUIET_MS),
+            last_activity.after(BURST_QUIET_MS),
+        );
         if now < until { Some(until) } else { None }
     }
 
@@ -187,7 +207,7 @@ impl Requests {
     /// Drops requests whose packets OVN no longer buffers, and buckets that have refilled.
     pub(super) fn purge(&mut self, now: Millis) {
         self.row_created_at
-            .retain(|_, at| now.since(*at) < QUIET_MS);
+            .retain(|_, at| now.since(*at) < BURST_QUIET_MS);
         self.waiting.retain(|_, request| request.is_pending(now));
         let full_refill_ms = REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND;
         self.budgets

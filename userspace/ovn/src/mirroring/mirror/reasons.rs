@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The router requested the neighbour, but OVN did not create the row.
+    /// The router requested the neighbour in a burst, or OVN did not create the requested row.
     Asked,
     /// The source has learnt a neighbour.
     NewBinding,

@@ -6,7 +6,8 @@
 //!
 //! OVN sends a request for every buffered packet, but only learns from 25 ARP frames per second
 //! across all routers on a node. Each router must therefore receive the reply just once, no matter
-//! how many requests it sent.
+//! how many requests it sent. In a burst of new neighbours even that is too much, so the mirror
+//! writes the followers' rows instead: see `row_writers`.
 //!
 //! A probe is a unicast request with which OVN checks an existing `MAC_Binding` row. Each address
 //! is idle, pending (followers are waiting for a reply) or fresh (a recent reply is cached):
@@ -19,6 +20,7 @@
 //! | pending | any other request | the request | pending |
 //! | pending | a merged request is unanswered after 100 ms | the request again | pending |
 //! | pending | a reply | the reply, to each waiting follower | fresh |
+//! | pending | an ARP reply in a burst | the reply, only if the mirror declines to write the row | fresh |
 //! | pending | a reply that OVN may discard | the reply, to each waiting follower, up to three times | pending |
 //! | pending | the source learns a new row | a reply with the row's MAC | fresh |
 //! | pending | the source already has a row, and the reply's packet-in may be lost | a reply with the row's MAC | idle |
@@ -43,6 +45,7 @@ mod frame_order;
 mod pending_requests;
 mod report_to_mirror;
 mod request_floods;
+mod row_writers;
 #[cfg(test)]
 mod tests;
 mod transitions;

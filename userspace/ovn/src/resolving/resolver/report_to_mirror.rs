@@ -21,6 +21,8 @@ use crate::{
 /// The maximum number of requested addresses per port. It can be small, because a report only
 /// covers a few milliseconds.
 const MAX_REQUESTS_PER_PORT: usize = 64;
+/// The maximum number of withheld replies per report. Further replies are relayed.
+pub(super) const MAX_WITHHELD_REPLIES: usize = 256;
 /// The maximum number of senders per report.
 pub(super) const MAX_CLAIMS: usize = 16_384;
 
@@ -32,6 +34,8 @@ type OnlyUnicast = bool;
 pub struct Report {
     /// The addresses requested by each port.
     requests: BTreeMap<OfPort, BTreeMap<IpAddr, OnlyUnicast>>,
+    /// The followers that did not get a reply, because the mirror is to write their rows.
+    pub(super) withheld_replies: Vec<(OfPort, IpAddr, Mac)>,
     /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
     /// The first of several MACs that have replied for an address in `claims`. Linux keeps the first
@@ -50,6 +54,7 @@ impl Report {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
+            && self.withheld_replies.is_empty()
             && self.claims.is_empty()
             && self.ns_senders.is_empty()
             && self.strays.is_empty()
@@ -63,6 +68,15 @@ impl Report {
         if has_room {
             let only_unicast = requests.entry(ip).or_insert(true);
             *only_unicast &= is_unicast;
+        }
+        has_room
+    }
+
+    /// Asks the mirror for a follower's row. Returns `false` if `withheld_replies` is full.
+    pub(super) fn add_withheld_reply(&mut self, port: OfPort, ip: IpAddr, mac: Mac) -> bool {
+        let has_room = self.withheld_replies.len() < MAX_WITHHELD_REPLIES;
+        if has_room {
+            self.withheld_replies.push((port, ip, mac));
         }
         has_room
     }
@@ -196,5 +210,29 @@ impl Report {
             }
         }
         source_bindings
+    }
+
+    /// Asks the mirror for the rows of the followers whose replies were withheld, and returns those
+    /// that it declines. Call this after [`apply_requests`](Self::apply_requests).
+    pub fn apply_withheld_replies(
+        &self,
+        group: &BridgeGroup,
+        mirror: &mut Mirror,
+        now: Now,
+    ) -> Vec<(IpAddr, OfPort)> {
+        let mut declined = Vec::new();
+        for &(ofport, ip, mac) in &self.withheld_replies {
+            let follower = group
+                .followers
+                .iter()
+                .find(|router| router.ofport == ofport);
+            let is_accepted = follower.is_some_and(|router| {
+                mirror.accept_burst_copy(&router.external_port, ofport, (ip, mac), now)
+            });
+            if !is_accepted {
+                declined.push((ip, ofport));
+            }
+        }
+        declined
     }
 }

@@ -14,6 +14,8 @@ use super::{
     PacketOut::{self, Reply, Request},
     RETRY_MS, Resolver, RowEvent,
     pending_requests::MAX_PER_PORT,
+    report_to_mirror::MAX_WITHHELD_REPLIES,
+    row_writers::{CHOICE_MS, TOKEN_MS},
     transitions::{CACHE_TTL_MS, MAX_CACHED_REPLIES, REPEAT_MS},
 };
 use crate::{
@@ -118,6 +120,16 @@ impl Rig {
     fn reply(&mut self, ip: IpAddr, mac: Mac, now: Millis) -> Vec<u16> {
         let frame = self.reply_frame(ip, mac);
         reply_ports(self.resolver.on_ingress(port(UPLINK).into(), frame, now))
+    }
+
+    /// Injects a request and its reply, and returns whether the reply is relayed.
+    fn relays(&mut self, ip: IpAddr, now: Millis) -> bool {
+        assert!(self.forwards_request(ROUTER_1, ip, now));
+        self.reply(ip, MAC_A, now) == [ROUTER_1]
+    }
+
+    fn take_withheld_count(&mut self) -> usize {
+        self.resolver.take_report().withheld_replies.len()
     }
 
     fn take_claimed_macs(&mut self) -> Vec<Mac> {
@@ -292,7 +304,8 @@ fn scan_only_evicts_own_requests_and_reply_cache_is_bounded() {
     let displaced = rig.resolver.counters().displaced;
     assert_eq!(displaced, 10_000 - MAX_PER_PORT as u64);
     assert_eq!(rig.reply(IPV4, MAC_A, at_ms(1)), [ROUTER_1]);
-    assert_eq!(rig.reply(scan_target(9_999), MAC_A, at_ms(1)), [ROUTER_2]);
+    let refilled = at_ms(1 + 2 * TOKEN_MS);
+    assert_eq!(rig.reply(scan_target(9_999), MAC_A, refilled), [ROUTER_2]);
     rig.request(ROUTER_1, IPV4, at_ms(1 + BUFFER_TIMEOUT_MS));
     assert_eq!(rig.resolver.pending_count(), 1);
     assert_eq!(rig.resolver.cached_reply_count(), 0);
@@ -407,4 +420,85 @@ fn row_learnt_before_reply_does_not_trigger_second_request() {
     assert_eq!(rig.request(ROUTER_1, IPV4, at_ms(1)), None);
     let reply = Reply(port(ROUTER_2), rig.reply_frame(IPV4, MAC_A));
     assert_eq!(rig.request(ROUTER_2, IPV4, at_ms(1)), Some(reply));
+}
+
+#[test]
+fn new_hosts_at_any_pace_need_one_token_more_than_on_the_source() {
+    for interval_ms in [0, 5, 20, TOKEN_MS, 60, 2 * TOKEN_MS] {
+        let mut rig = rig();
+        let mut relayed = 0;
+        for host in 0..24 {
+            let now = at_ms(u64::from(host) * interval_ms);
+            relayed += u64::from(rig.relays(scan_target(host), now));
+        }
+        let spare_tokens = 23 * interval_ms.saturating_sub(TOKEN_MS) / TOKEN_MS;
+        assert_eq!(relayed, 1 + spare_tokens, "every {interval_ms} ms");
+        assert_eq!(rig.take_withheld_count() as u64, 24 - relayed);
+    }
+}
+
+/// A resolver that has withheld the reply for [`IPV4`] from [`ROUTER_1`].
+fn rig_in_burst() -> Rig {
+    let mut rig = rig();
+    assert!(rig.relays(scan_target(0), START));
+    assert!(!rig.relays(IPV4, START));
+    assert_eq!(rig.take_withheld_count(), 1);
+    rig
+}
+
+#[test]
+fn retries_get_no_reply_while_the_mirror_may_write_the_row() {
+    let mut rig = rig_in_burst();
+    assert!(!rig.relays(IPV4, at_ms(RETRY_MS)));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(1_000)));
+    let learnt = RowEvent::Learnt(IPV4, MAC_A);
+    assert_eq!(rig.resolver.on_row_event(learnt, at_ms(1_000)), []);
+    assert_eq!(rig.take_withheld_count(), 0);
+    assert!(rig.relays(IPV4, at_ms(CHOICE_MS)));
+}
+
+#[test]
+fn mirror_is_not_asked_while_ovn_may_write_the_row() {
+    let mut rig = rig();
+    assert!(rig.relays(IPV4, START));
+    assert!(rig.relays(scan_target(0), at_ms(1_000)));
+    assert!(rig.relays(IPV4, at_ms(1_000)));
+    assert_eq!(rig.take_withheld_count(), 0);
+}
+
+#[test]
+fn withheld_reply_is_relayed_once_if_the_mirror_declines() {
+    let mut rig = rig_in_burst();
+    let declined = RowEvent::Declined(IPV4, port(ROUTER_1));
+    let reply = Reply(port(ROUTER_1), rig.reply_frame(IPV4, MAC_A));
+    assert_eq!(rig.resolver.on_row_event(declined, at_ms(1)), [reply]);
+    assert_eq!(rig.resolver.on_row_event(declined, at_ms(2)), []);
+}
+
+#[test]
+fn follower_resolves_again_after_its_copy_is_deleted() {
+    let mut rig = rig_in_burst();
+    rig.resolver
+        .on_row_event(RowEvent::Deleted(IPV4), at_ms(500));
+    assert!(rig.relays(IPV4, at_ms(500)));
+}
+
+#[test]
+fn burst_withholds_no_reply_to_an_ns_a_probe_or_a_request_without_lease() {
+    let mut rig = rig_in_burst();
+    assert!(rig.relays("fd00::9".parse().unwrap(), START));
+    let ip = scan_target(1);
+    let request = rig.router_request(ip);
+    let probe: Frame = [&MAC_A.0, &request[6..]].concat().into();
+    rig.resolver.on_request(port(ROUTER_1), probe, START);
+    rig.resolver
+        .on_request_copy(port(ROUTER_2), &request, START);
+    assert_eq!(rig.reply(ip, MAC_A, START), [ROUTER_1, ROUTER_2]);
+}
+
+#[test]
+fn replies_are_relayed_when_the_report_is_full() {
+    let mut rig = rig_in_burst();
+    let withheld = (1..2_000).filter(|host| !rig.relays(scan_target(*host), START));
+    assert_eq!(withheld.count(), MAX_WITHHELD_REPLIES);
 }

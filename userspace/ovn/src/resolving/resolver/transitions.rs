@@ -22,6 +22,7 @@ use super::{
     pending_requests::PendingRequests,
     report_to_mirror::Report,
     request_floods::FloodDetector,
+    row_writers::RowWriters,
 };
 use crate::{
     base::time::Millis,
@@ -65,6 +66,8 @@ pub enum RowEvent {
     Deleted(IpAddr),
     /// The neighbour table has found the address at this MAC.
     Resolved(IpAddr, Mac),
+    /// The mirror does not write the row of the follower on this port, whose reply was withheld.
+    Declined(IpAddr, OfPort),
 }
 
 /// Counters for the outcome of follower requests, and for entries dropped because of size limits.
@@ -134,6 +137,7 @@ pub struct Resolver {
     reply_cache: BTreeMap<IpAddr, CachedReply>,
     frame_order: FrameOrder,
     floods: FloodDetector,
+    row_writers: RowWriters,
     report: Report,
     /// Unicast packet-ins in the previous one-second window.
     previous_unicast_packet_ins: u32,
@@ -155,6 +159,7 @@ impl Resolver {
             reply_cache: BTreeMap::new(),
             frame_order: FrameOrder::default(),
             floods: FloodDetector::default(),
+            row_writers: RowWriters::default(),
             report: Report::default(),
             previous_unicast_packet_ins: 0,
             unicast_packet_ins: 0,
@@ -217,6 +222,8 @@ impl Resolver {
     ) -> Option<PacketOut> {
         self.counters.bypassed += 1;
         let ip = self.parse_and_report_request(port, frame)?;
+        // The bridge has learnt a flow that passes the reply to this follower.
+        self.row_writers.leave_to_ovn(ip, port, now);
         match self.answer_or_enqueue(port, ip, frame, now) {
             CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
             CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
@@ -248,6 +255,10 @@ impl Resolver {
         if ip.is_ipv6() {
             self.floods.record_request(port, now);
         }
+        // A router that probes has its row, and needs the reply to keep it.
+        if unicast_destination(request).is_some() {
+            self.row_writers.leave_to_ovn(ip, port, now);
+        }
         if let Some(cached) = self.reply_cache.get_mut(&ip)
             && now.since(cached.at) < CACHE_TTL_MS
             && unicast_destination(request).is_none_or(|mac| mac == cached.mac)
@@ -257,7 +268,9 @@ impl Resolver {
                 return CacheLookup::AlreadyAnswered;
             }
             // Repeat the reply to the same port only while it is recent.
-            if answered_at.is_none() || now.since(cached.at) < REPEAT_MS {
+            if (answered_at.is_none() || now.since(cached.at) < REPEAT_MS)
+                && self.row_writers.try_relay(ip, port, now)
+            {
                 cached.answered_at.insert(port, now);
                 return CacheLookup::Hit(Arc::clone(&cached.frame));
             }
@@ -303,19 +316,34 @@ impl Resolver {
             Some(claim) => self.report_claim(claim, origin, now) != ClaimOutcome::Superseded,
             None => false,
         };
-        let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
+        if claim.is_some_and(|claim| claim.resolves(&self.group)) {
             let ports = self.pending.take_waiters(ip, now);
             if is_latest {
                 self.cache_reply(ip, mac, &frame, &ports, now);
             }
-            ports
+            self.relay_or_withhold(ip, mac, &frame, ports, now)
         } else if is_request {
             Vec::new()
         } else {
             // OVN may discard this reply, so relay it but keep the followers waiting.
-            self.pending.record_doubtful_reply(ip, now)
-        };
-        replies(ports, &frame)
+            let mut ports = self.pending.record_doubtful_reply(ip, now);
+            ports.retain(|port| self.row_writers.try_relay(ip, *port, now));
+            replies(ports, &frame)
+        }
+    }
+
+    /// Relays a reply to the waiting `ports`, or in a burst asks the mirror for their rows.
+    fn relay_or_withhold(
+        &mut self,
+        ip: IpAddr,
+        mac: Mac,
+        frame: &Frame,
+        ports: Vec<OfPort>,
+        now: Millis,
+    ) -> Vec<PacketOut> {
+        let ask_mirror = |port| self.report.add_withheld_reply(port, ip, mac);
+        let ports = self.row_writers.choose(ip, frame, ports, now, ask_mirror);
+        replies(ports, frame)
     }
 
     /// Handles a MAC change detected by the eBPF program.
@@ -406,6 +434,7 @@ impl Resolver {
     ///
     /// `Known` only produces replies while unicast packet-ins arrive at half the meter's rate or
     /// more. `Deleted` just evicts the cached reply, and `Resolved` one with another MAC.
+    /// `Declined` relays the reply that was withheld.
     pub fn on_row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.advance_window(now);
         let is_meter_busy = self
@@ -413,7 +442,12 @@ impl Resolver {
             .max(self.previous_unicast_packet_ins)
             >= PACKET_IN_RATE / 2;
         match event {
+            RowEvent::Declined(ip, port) => {
+                let reply = self.row_writers.release(ip, port, now);
+                reply.map_or_else(Vec::new, |frame| vec![PacketOut::Reply(port, frame)])
+            }
             RowEvent::Deleted(ip) => {
+                self.row_writers.on_row_deleted(ip, now);
                 self.reply_cache.remove(&ip);
                 Vec::new()
             }
@@ -443,7 +477,7 @@ impl Resolver {
                 {
                     self.cache_reply(ip, mac, &frame, &ports, now);
                 }
-                replies(ports, &frame)
+                self.relay_or_withhold(ip, mac, &frame, ports, now)
             }
         }
     }
@@ -502,6 +536,7 @@ impl Resolver {
             self.pending.purge(now);
             self.frame_order.purge(now);
             self.floods.purge(now);
+            self.row_writers.purge(now);
             self.reply_cache
                 .retain(|_, cached| now.since(cached.at) < CACHE_TTL_MS);
         }

@@ -152,6 +152,11 @@ impl Mirror {
         view: &NeighbourView,
     ) -> Option<Millis> {
         let at = view.now.at;
+        let backoff_until = self.writer.refused.until(&key, at);
+        // A packet is waiting for this row, and OVN has no reply to create it from.
+        if self.burst_copies.contains_key(&key) {
+            return backoff_until;
+        }
         let neighbour_delayed_until = match need {
             Need::Correct(_) => self.mac_delayed_until(key.ip, mac, at),
             Need::Insert => view.inserts_delayed_until,
@@ -172,7 +177,6 @@ impl Mirror {
                     .next_write_allowed_at(key, need, self.settings.correction_ms, at)
             }
         };
-        let backoff_until = self.writer.refused.until(&key, at);
         let delays = [neighbour_delayed_until, row_delayed_until, backoff_until];
         delays.into_iter().flatten().max()
     }
@@ -209,7 +213,7 @@ impl Mirror {
         match (need, cause) {
             (Need::Refresh(_) | Need::Nothing(..), _) => Reason::Refresh,
             (Need::Insert, _) if self.requests.learning_deadline(key, now.at).is_some() => {
-                // The follower requested this row, but OVN did not create it in time.
+                // The follower requested this row in a burst, or OVN did not create it in time.
                 Reason::Asked
             }
             (_, Cause::Compare) => Reason::Drift,

@@ -5,6 +5,7 @@
 mod tests;
 
 mod admit;
+mod burst_copies;
 mod by_router;
 mod choose_recipients;
 mod commit_or_refusal;
@@ -27,6 +28,7 @@ use std::{
     sync::Arc,
 };
 
+use self::burst_copies::BurstCopy;
 use super::{
     admission::Admission,
     awaited_rows::Requests,
@@ -99,6 +101,8 @@ pub struct Mirror {
     /// MAC changes buffered for `take_next_hop_moves`.
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,
+    /// Requested rows that OVN will not create, because the resolver has withheld the reply.
+    burst_copies: BTreeMap<Key, BurstCopy>,
     /// Determines which followers receive rows, and when. If `None`, `GroupMembers::recipients`
     /// decides that instead.
     mode: Option<Mode>,
@@ -163,6 +167,7 @@ impl Mirror {
         let timers = [
             self.recheck_timers.next_deadline(),
             self.writer.next_deadline(),
+            self.burst_copies.values().map(|copy| copy.deadline).min(),
             next_batch_at,
         ];
         timers.into_iter().flatten().chain([self.compare_at]).min()

@@ -142,6 +142,7 @@ impl Mirror {
         }
 
         // This is another router's row. Now that it exists, end any backoff or request for it.
+        self.burst_copies.remove(&key);
         self.repair_delays.record_present(key);
         self.writer.refused.release(&key);
         if let Some(wait_ms) = self.requests.record_row_created(key, now.at) {
@@ -245,6 +246,7 @@ impl Mirror {
 
         if before.is_none() {
             self.requests.record_source_row(ip, now.at);
+            self.queue_burst_copies(ip);
         }
         let is_new_mac = before
             .as_ref()

@@ -107,7 +107,10 @@ impl Mirror {
 
     /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
     pub(super) fn next_follower_needing_copy(&self, from: Key) -> Option<Slot> {
-        let next = self.rows_needed_by_lookup.as_ref()?.range(from..).next()?;
+        let used = self.rows_needed_by_lookup.as_ref();
+        let next_used = used.and_then(|rows| rows.range(from..).next());
+        let next_in_burst = self.burst_copies.range(from..).next().map(|(key, _)| key);
+        let next = next_used.into_iter().chain(next_in_burst).min()?;
         if next.ip == from.ip {
             Some(next.slot)
         } else {

@@ -6,6 +6,7 @@
 
 mod aging;
 mod bridges;
+mod bursts;
 mod claims;
 mod learning;
 mod members;
