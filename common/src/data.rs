@@ -158,6 +158,22 @@ pub fn answering_service<F: Frame>(frame: &F) -> Option<Service> {
     Some(packet.service(port))
 }
 
+/// Returns a hash of both addresses and the remote TCP or UDP port, which is the same in both
+/// directions, and whether the packet is TCP.
+#[doc(hidden)]
+#[inline(always)]
+pub fn peer<F: Frame>(frame: &F, is_sent: bool) -> Option<(u64, bool)> {
+    let packet = TransportPacket::parse(frame)?;
+    let port = if matches!(packet.protocol, PROTOCOL_TCP | PROTOCOL_UDP) {
+        let [a, b, c, d] = frame.load(packet.offset)?;
+        Some(if is_sent { [c, d] } else { [a, b] })
+    } else {
+        None
+    };
+    let hash = packet.service(port).id ^ u64::from(packet.protocol);
+    Some((hash, packet.protocol == PROTOCOL_TCP))
+}
+
 /// Whether the packet is a TCP RST, an ICMP or ICMPv6 error, or an ICMP redirect. A host also sends
 /// these for an address that it no longer has. Returns `false` if the packet has IP options or
 /// extension headers.

@@ -23,6 +23,8 @@ pub mod ids;
 mod ipv6;
 mod neighbour;
 mod node_addresses;
+#[doc(hidden)]
+pub mod peers;
 #[cfg(feature = "std")]
 pub mod plain_file;
 mod policy;

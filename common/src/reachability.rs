@@ -50,9 +50,9 @@ const SENT_TICKS: usize = 256;
 pub const TICK_SHIFT: u32 = 26;
 /// Packets sent this soon after a reply are not expected to be answered, since they may be the
 /// final ACK of a connection.
-const ACK_TICKS: u32 = 3;
+pub(crate) const ACK_TICKS: u32 = 3;
 /// How long a path must stay unanswered before an outgoing packet triggers a report.
-const FIRST_REPORT_TICKS: u32 = 8;
+pub(crate) const FIRST_REPORT_TICKS: u32 = 8;
 /// The minimum interval between reports for the same path.
 const REPORT_INTERVAL_TICKS: u32 = 14;
 /// How long a slot must be idle before it can be reused for another path.
@@ -230,7 +230,7 @@ impl PathSet {
     /// Assigns the least recently used slot to a new path. Active paths are never evicted, even if
     /// a tenant runs a scan.
     #[inline(always)]
-    fn insert(&mut self, id: u32, now: u32) {
+    pub(crate) fn insert(&mut self, id: u32, now: u32) {
         if let Some(oldest) = self.slots.iter_mut().min_by_key(|slot| slot.sent)
             && now >= oldest.sent.wrapping_add(IDLE_TICKS)
         {

@@ -9,8 +9,8 @@ use crate::{
     apiserver::{ApiServer, EGRESS_IPS, NODES},
     healing::{OTHER_MAC, REMOTE, healing_agent},
     lab::{
-        Addresses, AgentProcess, EGRESS_NETWORKS, EgressIps, GATEWAY_IPV4, GATEWAY_IPV6, Lab,
-        Namespace, node_manifest,
+        Addresses, AgentProcess, DropFlowWriter, EGRESS_NETWORKS, EgressIps, GATEWAY_IPV4,
+        GATEWAY_IPV6, Lab, Namespace, egress_ip_name, node_manifest,
     },
     rig::{Rig, eventually},
     stale_macs::{Kind, Stream},
@@ -21,7 +21,7 @@ pub fn egress_ip_object(ip: IpAddr, node: &str) -> Value {
     json!({
         "apiVersion": "k8s.ovn.org/v1",
         "kind": "EgressIP",
-        "metadata": {"name": ip.to_string().replace(['.', ':'], "-")},
+        "metadata": {"name": egress_ip_name(ip)},
         "spec": {"egressIPs": [ip], "namespaceSelector": {}},
         "status": {"items": [{"egressIP": ip, "node": node}]},
     })
@@ -99,6 +99,15 @@ impl EgressNode {
         }
     }
 
+    /// Returns the query string of each request for EgressIPs so far.
+    pub fn lookups(&self) -> Vec<String> {
+        let requests = self.server.recorded_requests().into_iter();
+        requests
+            .filter(|request| request.path == EGRESS_IPS)
+            .map(|request| request.query)
+            .collect()
+    }
+
     /// Makes the pods send from `set`, or from the node's addresses.
     pub fn configure(&mut self, set: Option<EgressIps>) {
         self.rig
@@ -109,13 +118,13 @@ impl EgressNode {
     }
 
     /// Runs `work` while ovnkube's flows drop announcements.
-    pub fn with_drop_flow(&self, work: impl FnOnce()) {
+    pub fn with_drop_flow(&self, writer: DropFlowWriter, work: impl FnOnce()) {
         let lab = &self.rig.lab;
         let set_flows = |flows: &str| {
             lab.set_egress_flows(&self.addresses, self.egress_ips, flows)
                 .unwrap()
         };
-        set_flows(&lab.drop_garp_flows(&self.addresses).unwrap());
+        set_flows(&lab.drop_garp_flows(&self.addresses, writer).unwrap());
         work();
         set_flows("");
     }

@@ -180,6 +180,12 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         Page::Found(list) => (200, list),
         Page::Expired => (410, error_status(410)),
     };
+    if let Some(selector) = request.parameter("fieldSelector")
+        && let Some(name) = selector.strip_prefix("metadata.name%3D")
+        && let Some(items) = body["items"].as_array_mut()
+    {
+        items.retain(|item| item["metadata"]["name"] == name);
+    }
     if fault == Some(Fault::Empty) {
         // Send no items and no token for a next page.
         body["items"] = Value::Null;

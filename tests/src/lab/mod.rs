@@ -68,7 +68,7 @@ pub use self::daemon::{Daemon, cpu_time, memory_bytes};
 pub use self::database::Database;
 pub use self::directory::{Datapath, State};
 pub use self::dpu::HOST_INTERFACE;
-pub use self::egress_ips::{EGRESS_NETWORKS, EgressIps};
+pub use self::egress_ips::{DropFlowWriter, EGRESS_NETWORKS, EgressIps, egress_ip_name};
 pub use self::error::{LabError, Result, interrupt, is_interrupted, set_time_limit, wait_until};
 pub(crate) use self::error::{check_interrupted, wait_uninterruptibly};
 pub use self::first_connections::{Family, FirstConnections};

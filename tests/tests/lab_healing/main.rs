@@ -6,6 +6,7 @@ mod egress_ips;
 mod failovers;
 mod faults;
 mod healthy;
+mod lookups;
 mod no_harm;
 mod ownership;
 mod pitfalls;

@@ -8,7 +8,7 @@ use neighsteer_tests::{
     egress_nodes::{EgressNode, GatewayMac, Segment},
     exit_code::EXIT_OK,
     healing::{assert_recovered, status},
-    lab::{BRIDGE, EGRESS_NETWORKS, EgressIps, Network},
+    lab::{BRIDGE, DropFlowWriter, EGRESS_NETWORKS, EgressIps, Network},
     rig::{TIMEOUT, eventually},
     stale_macs::Kind,
 };
@@ -24,7 +24,7 @@ fn incidents(node: &EgressNode) -> Vec<Value> {
 }
 
 /// Waits until each address of `set` has a `node-address-taken` whose description contains `text`.
-fn wait_for_incidents(node: &EgressNode, set: EgressIps, text: &str) {
+pub(crate) fn wait_for_incidents(node: &EgressNode, set: EgressIps, text: &str) {
     eventually(text, || {
         let incidents = incidents(node);
         let is_reported = |ip: String| {
@@ -40,7 +40,11 @@ fn wait_for_incidents(node: &EgressNode, set: EgressIps, text: &str) {
 }
 
 /// Waits until the status lists each address of `set` as silent, and `condition` holds for it.
-fn wait_for_silent(node: &EgressNode, set: EgressIps, condition: impl Fn(&Value) -> bool) {
+pub(crate) fn wait_for_silent(
+    node: &EgressNode,
+    set: EgressIps,
+    condition: impl Fn(&Value) -> bool,
+) {
     node.rig
         .wait_until_status("the silent EgressIPs", |status| {
             set.all().all(|ip| {
@@ -177,7 +181,7 @@ fn agent_without_the_right_checks_the_wire_behind_a_virtual_mac() {
 
     let set = EgressIps(2);
     node.configure(Some(set));
-    node.with_drop_flow(|| {
+    node.with_drop_flow(DropFlowWriter::Ovnkube, || {
         let announcements_before = status(&node.rig)["announcements"].clone();
         segment.misdirect(set.all());
         wait_for_silent(&node, set, |silent| silent["waits_for_ovnkube"] == true);

@@ -4,6 +4,8 @@
 //! is one that ovnkube-node's `replace-flows` cannot delete, although it may still expire. It is
 //! written as two flows, one for each value of a VLAN priority bit.
 
+use std::net::IpAddr;
+
 use bytes::{BufMut, BytesMut};
 
 use super::{
@@ -279,6 +281,32 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
         },
     };
     Ok(Action::Other(text.into()))
+}
+
+impl Action {
+    /// Returns `ADDRESS` if this action was read from a bridge, and is `ct(nat(src=ADDRESS))`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn snat_address(&self) -> Option<IpAddr> {
+        // The raw bytes of `NXAST_CT`, and of `NXAST_NAT` up to its flags.
+        const CT: &str = "action(65535,0x23200023";
+        const NAT: &str = "0000232000240000";
+        const FLAG_SRC: u128 = 1;
+        const HAS_IPV4_MIN: u128 = 1;
+        const HAS_IPV6_MIN: u128 = 4;
+
+        let Self::Other(text) = self else { return None };
+        let (_, nat) = text.strip_prefix(CT)?.split_once(NAT)?;
+        let field = |offset: usize, len: usize| {
+            u128::from_str_radix(nat.get(2 * offset..2 * (offset + len))?, 16).ok()
+        };
+        let (flags, range) = (field(0, 2)?, field(2, 2)?);
+        match (flags & FLAG_SRC, range & (HAS_IPV4_MIN | HAS_IPV6_MIN)) {
+            (FLAG_SRC, HAS_IPV4_MIN) => Some(IpAddr::V4(u32::try_from(field(4, 4)?).ok()?.into())),
+            (FLAG_SRC, HAS_IPV6_MIN) => Some(IpAddr::V6(field(4, 16)?.into())),
+            _ => None,
+        }
+    }
 }
 
 /// Returns the action that outputs to the port `number`, which may be a reserved port.

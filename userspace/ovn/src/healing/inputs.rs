@@ -2,12 +2,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::{peers::Summary, reachability::PathSlot};
+
 use super::Assignment;
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
     model::topology::BridgeGroup,
-    neighbours::View,
+    neighbours::{Traffic, View},
 };
 
 /// Whether a batch of frames was sent.
@@ -17,6 +19,27 @@ pub enum SendResult {
     Sent,
     /// The frames may not have been sent, so their probes start again.
     Failed,
+}
+
+/// The times in the [`Summary`] of an EgressIP's peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Peers {
+    pub(super) fell_silent_at: Millis,
+    pub(super) awaited_at: Millis,
+    pub(super) resumed_at: Millis,
+    pub(super) outage_began_at: Millis,
+}
+
+impl From<PathSlot> for Peers {
+    fn from(slot: PathSlot) -> Self {
+        let summary = Summary::load(slot);
+        Self {
+            fell_silent_at: Traffic::time_of_tick(summary.fell_silent),
+            awaited_at: Traffic::time_of_tick(summary.awaited),
+            resumed_at: Traffic::time_of_tick(summary.resumed),
+            outage_began_at: Traffic::time_of_tick(summary.outage_began),
+        }
+    }
 }
 
 /// The current state of one bridge and its routers.
@@ -29,6 +52,8 @@ pub trait Node: View {
     fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
     /// Whether this node answers ARP requests or NS for an address other than its node address.
     fn is_egress_ip(&self, ip: IpAddr) -> bool;
+    /// Returns what the eBPF program knows of the peers of the EgressIP `ip`.
+    fn peers(&self, ip: IpAddr) -> Option<Peers>;
     /// Returns what the cluster says about `ip`, or `None` until EgressIPs that were requested at
     /// `since` or later have arrived.
     fn assignment(&self, ip: IpAddr, since: Millis) -> Option<Assignment>;

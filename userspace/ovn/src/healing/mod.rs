@@ -22,8 +22,8 @@ mod repairs;
 mod tests;
 
 pub use self::{
-    egress_ips::{Assignment, Assignments},
+    egress_ips::{Assignment, Assignments, ObjectNames, ObjectQuery, drops_announcements},
     healer::Healer,
-    inputs::{Node, SendResult},
+    inputs::{Node, Peers, SendResult},
     outputs::{ForeignSource, Frame, Output, Repair, SilentEgressIp, Via},
 };

@@ -24,8 +24,8 @@ pub struct Output {
     pub frames: Vec<Frame>,
     /// The repairs that have finished.
     pub repairs: Vec<Repair>,
-    /// Whether to list the EgressIPs, and then poll again.
-    pub needs_assignments: bool,
+    /// The addresses whose EgressIP objects to read, before the next poll.
+    pub needed_assignments: BTreeSet<IpAddr>,
     /// Whether to look for ovnkube's flow that drops announcements, and then poll again.
     pub needs_drop_flow: bool,
 }

@@ -50,9 +50,5 @@ pub fn is_external_port(name: &str) -> bool {
 /// Age at which `MAC_Binding` rows expire on OVN-Kubernetes gateway routers.
 pub(crate) const BINDING_AGE_MS: u64 = 300_000;
 
-/// Priority of the flow with which ovnkube drops the default network's gratuitous ARP while it starts
-/// or is stopped, because SNAT rules of EgressIPs that have moved may be left.
-pub const DROP_GARP_PRIORITY: u16 = 498;
-
 /// The default cookie of ovnkube-node's flows.
 pub(crate) const OVNKUBE_COOKIE: crate::openflow::Cookie = crate::openflow::Cookie(0xdef_f105);

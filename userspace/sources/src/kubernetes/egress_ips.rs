@@ -1,4 +1,5 @@
-//! Lists the cluster's EgressIPs on demand.
+//! Reads EgressIP objects on demand. A single object is listed by its name, which needs no right to
+//! `get`.
 //!
 //! A watch would not do: on a node that is cut off from the API server, it goes on to show the old
 //! assignments.
@@ -6,8 +7,8 @@
 use std::{mem, time::Duration};
 
 use kube::api::ListParams;
-use neighsteer_ovn::healing::Assignments;
-use tokio::time::timeout;
+use neighsteer_ovn::healing::{Assignments, ObjectQuery};
+use tokio::time::{Instant, timeout};
 
 use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::ApiTimeouts};
 use crate::{SourceConfig, SourceError};
@@ -15,6 +16,10 @@ use crate::{SourceConfig, SourceError};
 const PATH: &str = "/apis/k8s.ovn.org/v1/egressips";
 /// A later answer may already be out of date.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// The number of objects in [`ObjectQuery::FirstPage`].
+const PAGE_LEN: u32 = 50;
+/// The upper limit for a server's `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 
@@ -23,6 +28,7 @@ const NOT_FOUND: u16 = 404;
 pub struct EgressIpReader {
     client_factory: ClientFactory,
     client: Option<ApiClient>,
+    retry_at: Instant,
     /// Whether the log has said so since the last list.
     has_logged_unavailable: bool,
     has_logged_failure: bool,
@@ -37,14 +43,21 @@ impl EgressIpReader {
         Ok(config.client_factory()?.map(|client_factory| Self {
             client_factory,
             client: None,
+            retry_at: Instant::now(),
             has_logged_unavailable: false,
             has_logged_failure: false,
         }))
     }
 
-    /// Lists the EgressIPs. Logs only the first in a run of like failures.
-    pub async fn read(&mut self) -> Assignments {
-        let error = match self.list().await {
+    /// When the server's last `Retry-After` ends. Do not call [`Self::read`] before then.
+    #[must_use]
+    pub const fn retry_at(&self) -> Instant {
+        self.retry_at
+    }
+
+    /// Requests the objects. Logs only the first in a run of like failures.
+    pub async fn read(&mut self, query: &ObjectQuery) -> Assignments {
+        let error = match self.list(query).await {
             Ok(assignments) => {
                 self.has_logged_unavailable = false;
                 self.has_logged_failure = false;
@@ -52,6 +65,13 @@ impl EgressIpReader {
             }
             Err(error) => error,
         };
+        if let RequestError::Refused {
+            retry_after: Some(delay),
+            ..
+        } = error
+        {
+            self.retry_at = Instant::now() + delay.min(MAX_RETRY_AFTER);
+        }
         let Some(status @ (FORBIDDEN | NOT_FOUND)) = error.status() else {
             if !mem::replace(&mut self.has_logged_failure, true) {
                 tracing::warn!(%error, "cannot list EgressIPs; no address is announced until the API server answers");
@@ -74,14 +94,21 @@ impl EgressIpReader {
         Assignments::Unavailable
     }
 
-    async fn list(&mut self) -> Result<Assignments, RequestError> {
+    async fn list(&mut self, query: &ObjectQuery) -> Result<Assignments, RequestError> {
         // After a failure, a new client reloads the credentials and opens a new connection.
         let client = match self.client.take() {
             Some(client) => client,
             None => ApiClient::connect(&self.client_factory, ApiTimeouts::default()).await?,
         };
         // Without a resource version, the server must not answer from an outdated cache.
-        let body = timeout(TIMEOUT, client.list(PATH, &ListParams::default()))
+        let params = match query {
+            ObjectQuery::Named(name) => {
+                ListParams::default().fields(&format!("metadata.name={name}"))
+            }
+            ObjectQuery::FirstPage => ListParams::default().limit(PAGE_LEN),
+            ObjectQuery::All => ListParams::default(),
+        };
+        let body = timeout(TIMEOUT, client.list(PATH, &params))
             .await
             .map_err(|_| RequestError::timed_out("the request", TIMEOUT))??;
         self.client = Some(client);

@@ -13,8 +13,12 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::peers::SUMMARY_MAC;
 use neighsteer_datapath::netlink::watch_neighbours;
-use neighsteer_ovn::neighbours::{NeighbourTable, Path, Traffic};
+use neighsteer_ovn::{
+    healing::Peers,
+    neighbours::{NeighbourTable, Path, Traffic},
+};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::watch,
@@ -186,6 +190,12 @@ impl Evidence {
         let (_, paths) = self.open_maps.as_ref().filter(|_| self.tracks_paths)?;
         let slot = paths.get_ref().slot(ip, mac);
         Some(slot.map(Traffic::from).unwrap_or_default())
+    }
+
+    /// Returns the summary of an EgressIP's peers, if the program has one.
+    pub(super) fn peers(&self, ip: IpAddr) -> Option<Peers> {
+        let (_, paths) = self.open_maps.as_ref()?;
+        paths.get_ref().slot(ip, Mac(SUMMARY_MAC)).map(Peers::from)
     }
 
     /// Returns how many ARP or NDP frames have recently left by the uplink, by tick.

@@ -1,6 +1,7 @@
 //! Runs one [`Healer`] per bridge, which owns the bridge's neighbour table. Healers run on the main
 //! thread because it owns the database rows they need.
 
+mod drop_flow;
 mod evidence;
 mod healing_status;
 mod node_view;
@@ -18,12 +19,12 @@ use std::{
 };
 
 use neighsteer_ovn::{
-    healing::{Assignments, ForeignSource, Healer, Repair, SendResult},
+    healing::{ForeignSource, Healer, Repair, SendResult},
     neighbours::{Event, NeighbourTable, Path, Traffic, Update},
 };
 use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
 
-use self::{evidence::Evidence, ownership::OnRequest, sender::PacketOuts};
+use self::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership, sender::PacketOuts};
 pub(crate) use self::{
     healing_status::{State, Status},
     node_view::{HealerInputs, NodeView},
@@ -42,6 +43,8 @@ use crate::{
 /// Minimum interval between reads of an uplink's reports, so that a flood cannot monopolise the
 /// main loop.
 const READ_INTERVAL_MS: u64 = 20;
+/// Further delay while no repair or probe waits for the reports. One-way traffic causes them too.
+const OBSERVER_DELAY_MS: u64 = 230;
 /// A deadline that is always in the past.
 const IMMEDIATELY: Millis = Millis(0);
 
@@ -54,7 +57,7 @@ pub(crate) struct Healers {
     /// The interval between the probes of a next hop.
     interval_ms: u64,
     /// The cluster's EgressIPs; `None` without an API server.
-    assignments: Option<OnRequest<Assignments>>,
+    assignments: Option<Ownership>,
     tasks: JoinSet<()>,
     /// The earliest time at which new reports may wake the main loop.
     next_read_at: Millis,
@@ -66,7 +69,7 @@ struct Bridge {
     /// Reads the eBPF program's reports of unanswered traffic and replies.
     evidence: Evidence,
     /// Whether ovnkube drops its own announcements.
-    drop_flow: OnRequest<bool>,
+    drop_flow: DropFlow,
     /// Dropping this stops the bridge's sender task.
     frame_queue: mpsc::Sender<PacketOuts>,
     send_results: mpsc::Receiver<SendResult>,
@@ -91,7 +94,7 @@ impl Bridge {
         Self {
             healer: Healer::default(),
             evidence: Evidence::default(),
-            drop_flow: ownership::drop_flow(switch.clone(), Arc::clone(name), clock.clone(), tasks),
+            drop_flow: DropFlow::start(switch.clone(), clock.clone(), tasks),
             frame_queue,
             send_results,
             run_at: None,
@@ -105,7 +108,7 @@ impl Bridge {
         &mut self,
         group: &BridgeGroup,
         inputs: HealerInputs<'_>,
-        assignments: Option<&OnRequest<Assignments>>,
+        assignments: Option<&Ownership>,
         now: Millis,
     ) -> bool {
         let reports = self.evidence.take_reports();
@@ -144,7 +147,7 @@ impl Healers {
         let mut tasks = JoinSet::new();
         Self {
             assignments: egress_ips
-                .map(|reader| ownership::assignments(reader, clock.clone(), &mut tasks)),
+                .map(|reader| Ownership::start(reader, switch.clone(), clock.clone(), &mut tasks)),
             interval_ms: u64::try_from(next_hop_interval.as_millis()).unwrap_or(u64::MAX),
             clock,
             switch: switch.clone(),
@@ -192,7 +195,7 @@ impl Healers {
                 if let (State::Active, None, Some(assignments)) =
                     (state, &reason, &mut self.assignments)
                 {
-                    assignments.request();
+                    assignments.check_access();
                 }
             }
             bridge.status.state = state;
@@ -247,13 +250,14 @@ impl Healers {
 
     /// Waits until a healer has work. Cancel-safe.
     pub(crate) async fn ready(&mut self) {
-        let may_read = self.clock.now().at >= self.next_read_at;
+        let is_urgent = self.bridges.values().any(|bridge| {
+            bridge.status.state == State::Active || !bridge.awaited_replies.is_empty()
+        });
+        let delay_ms = if is_urgent { 0 } else { OBSERVER_DELAY_MS };
+        let read_at = self.next_read_at.after(delay_ms);
+        let may_read = self.clock.now().at >= read_at;
         let deadlines = self.bridges.values().filter_map(|bridge| bridge.run_at);
-        let next_read_at = if may_read {
-            None
-        } else {
-            Some(self.next_read_at)
-        };
+        let next_read_at = if may_read { None } else { Some(read_at) };
         let due = deadlines.chain(next_read_at).min();
 
         // Completes when any bridge has a send result, eBPF reports, or a value that it requested.
@@ -339,12 +343,12 @@ impl Healers {
         }
 
         if output.needs_drop_flow {
-            bridge.drop_flow.request();
+            bridge.drop_flow.request(group);
         }
-        if output.needs_assignments
+        if !output.needed_assignments.is_empty()
             && let Some(assignments) = &mut self.assignments
         {
-            assignments.request();
+            assignments.request(output.needed_assignments, group, inputs.routing);
         }
         for repair in &output.repairs {
             bridge

@@ -8,11 +8,11 @@ use std::{
 };
 
 use neighsteer_ovn::{
-    healing::{Assignment, Assignments, Node},
+    healing::{Assignment, Node, Peers},
     neighbours::{OtherClaim, Path, StaticBinding, Traffic, View},
 };
 
-use super::{evidence::Evidence, ownership::OnRequest};
+use super::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership};
 use crate::{
     agent::monitor::{AgentView, NeighbourMonitor},
     diagnosis::incidents::Bindings,
@@ -43,8 +43,8 @@ pub(crate) struct NodeView<'a> {
     inputs: HealerInputs<'a>,
     group: &'a BridgeGroup,
     evidence: &'a Evidence,
-    drop_flow: &'a OnRequest<bool>,
-    assignments: Option<&'a OnRequest<Assignments>>,
+    drop_flow: &'a DropFlow,
+    assignments: Option<&'a Ownership>,
     mirror: Option<&'a Mirror>,
     bindings: Option<Bindings<'a>>,
     snat_addresses: OnceCell<BTreeSet<IpAddr>>,
@@ -55,8 +55,8 @@ impl<'a> HealerInputs<'a> {
         self,
         group: &'a BridgeGroup,
         evidence: &'a Evidence,
-        drop_flow: &'a OnRequest<bool>,
-        assignments: Option<&'a OnRequest<Assignments>>,
+        drop_flow: &'a DropFlow,
+        assignments: Option<&'a Ownership>,
     ) -> NodeView<'a> {
         NodeView {
             inputs: self,
@@ -217,19 +217,22 @@ impl Node for NodeView<'_> {
             && (host_addresses.any(|address| address == ip) || self.has_snat_rule(ip))
     }
 
+    fn peers(&self, ip: IpAddr) -> Option<Peers> {
+        self.evidence.peers(ip)
+    }
+
     fn assignment(&self, ip: IpAddr, since: Millis) -> Option<Assignment> {
         let Some(assignments) = self.assignments else {
             return Some(Assignment::Unknown);
         };
-        let assignments = assignments.read_since(since)?;
         let AgentView {
             nodes, topology, ..
         } = self.inputs.agent;
         let own_node = nodes.and_then(|nodes| nodes.own_name(topology));
-        Some(assignments.get(ip, own_node.as_deref(), self.has_snat_rule(ip)))
+        assignments.get(ip, since, own_node.as_deref(), self.has_snat_rule(ip))
     }
 
     fn drops_announcements(&self, since: Millis) -> Option<bool> {
-        self.drop_flow.read_since(since).copied()
+        self.drop_flow.read_since(since)
     }
 }

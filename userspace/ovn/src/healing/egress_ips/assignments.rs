@@ -9,8 +9,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
-/// The longest name of a Node object.
-const MAX_NODE_NAME_LEN: usize = 253;
+/// The longest name of a Node or EgressIP object.
+const MAX_NAME_LEN: usize = 253;
 
 /// What the cluster says about an address that this node sends from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,17 +79,17 @@ impl Assignments {
         Ok(Self::Listed(nodes_by_address))
     }
 
-    /// Returns the assignment of `ip`. `has_snat_rule` tells whether a gateway router uses `ip` for
-    /// SNAT, which shows that it was an EgressIP even if its object is gone.
+    /// Returns the assignment of `ip`. `was_egress_ip` tells whether the gateway routers' rows
+    /// show that it was an EgressIP even if its object is gone.
     #[must_use]
-    pub fn get(&self, ip: IpAddr, own_node: Option<&str>, has_snat_rule: bool) -> Assignment {
+    pub fn get(&self, ip: IpAddr, own_node: Option<&str>, was_egress_ip: bool) -> Assignment {
         let nodes = match self {
             Self::Unavailable => return Assignment::Unknown,
             Self::Failed => return Assignment::NoAnswer,
             Self::Listed(nodes_by_address) => nodes_by_address.get(&ip),
         };
         match (nodes, own_node) {
-            (None, _) if has_snat_rule => Assignment::NoNode,
+            (None, _) if was_egress_ip => Assignment::NoNode,
             (None, _) => Assignment::Unknown,
             (Some(nodes), _) if nodes.is_empty() => Assignment::NoNode,
             (Some(_), None) => Assignment::NoAnswer,
@@ -105,12 +105,17 @@ impl Assignments {
 
 /// The CRD allows any text as a node's name, and the name ends up in logs.
 fn node_name(value: &Value) -> Option<Arc<str>> {
-    let name = value.as_str()?;
-    let is_valid = (1..=MAX_NODE_NAME_LEN).contains(&name.len())
+    value
+        .as_str()
+        .filter(|name| is_object_name(name))
+        .map(Arc::from)
+}
+
+pub(super) fn is_object_name(name: &str) -> bool {
+    (1..=MAX_NAME_LEN).contains(&name.len())
         && name
             .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-    is_valid.then(|| name.into())
+            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
 }
 
 #[cfg(test)]
@@ -135,7 +140,7 @@ mod tests {
         let other = Assignment::OtherNode {
             node: "other".into(),
         };
-        for (ip, own_node, has_snat_rule, expected) in [
+        for (ip, own_node, was_egress_ip, expected) in [
             ("fd00::1", Some("own"), false, Assignment::ThisNode),
             ("fd00::1", None, false, Assignment::NoAnswer),
             ("10.0.0.2", Some("own"), true, other.clone()),
@@ -146,7 +151,7 @@ mod tests {
             ("10.0.0.9", Some("own"), false, Assignment::Unknown),
         ] {
             assert_eq!(
-                assignments.get(ip.parse().unwrap(), own_node, has_snat_rule),
+                assignments.get(ip.parse().unwrap(), own_node, was_egress_ip),
                 expected,
                 "{ip}"
             );

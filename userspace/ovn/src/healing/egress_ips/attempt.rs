@@ -23,7 +23,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Assignment, Entry, egress_traffic};
+use super::{Assignment, Entry, IN_FLIGHT_MS, backoff::MIN_BACKOFF_MS, egress_traffic};
 use crate::{
     base::time::Millis,
     healing::{Frame, Node, Output, Repair, prober::Prober},
@@ -52,12 +52,6 @@ const NEW_ADDRESS_MS: u64 = 3_000;
 const POLL_MS: u64 = 100;
 /// An announcement is considered successful if the next packet is answered within this time.
 const RECOVERY_WINDOW_MS: u64 = 500;
-/// The backoff after another host's claim, and after the cluster's first refusal. Further refusals
-/// double it, up to [`MIN_BACKOFF_MS`].
-const SHORT_BACKOFF_MS: u64 = 4_000;
-/// Bounds on the backoff between other attempts.
-const MIN_BACKOFF_MS: u64 = 60_000;
-pub(super) const MAX_BACKOFF_MS: u64 = 480_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -106,35 +100,18 @@ const fn ago(now: Millis, ms: u64) -> Millis {
     Millis(now.0.saturating_sub(ms))
 }
 
-/// Returns `first_ms`, doubled for each but the first of `count`.
-fn doubled(first_ms: u64, count: u32) -> u64 {
-    first_ms.saturating_mul(2_u64.saturating_pow(count.saturating_sub(1)))
-}
-
 impl Entry {
     /// Starts an attempt, unless one is running or the last one is too recent.
-    pub(super) fn start_if_due(&mut self, node: &impl Node, now: Millis) {
-        let backoff_ms = if self.refusals > 0 {
-            doubled(SHORT_BACKOFF_MS, self.refusals).min(MIN_BACKOFF_MS)
-        } else if self.silence.attempts == 0
-            && self.conflict.is_none()
-            && self.claimant(node).is_some()
-        {
-            // Either the address has moved away, or its former node has taken it back.
-            SHORT_BACKOFF_MS
-        } else {
-            doubled(MIN_BACKOFF_MS, self.silence.attempts).min(MAX_BACKOFF_MS)
-        };
-        if self.state == State::Stale
-            && self.started_at.is_none_or(|at| now.since(at) >= backoff_ms)
-        {
+    pub(super) fn start_if_due(&mut self, node: &impl Node, may_send: bool, now: Millis) {
+        if self.state == State::Stale && self.is_due(node, may_send, now) {
             self.state = State::Delay;
             self.poll_at = Some(end_of_delay(self.silence.since, now));
         }
     }
 
-    /// Takes all steps that need no frame.
-    pub(super) fn poll(&mut self, context: &mut Context<'_, impl Node>) {
+    /// Takes all steps that need no frame. Without `may_look_up`, the attempt does not leave DELAY
+    /// for LOOKUP.
+    pub(super) fn poll(&mut self, may_look_up: bool, context: &mut Context<'_, impl Node>) {
         let (node, now) = (context.node, context.now);
         let awaits_read = matches!(
             self.state,
@@ -150,7 +127,7 @@ impl Entry {
         self.check_recovery(node, now);
         loop {
             let before = self.state;
-            self.state = self.next_state(context);
+            self.state = self.next_state(may_look_up, context);
             if self.state == before {
                 break;
             }
@@ -163,7 +140,7 @@ impl Entry {
         }
     }
 
-    fn next_state(&mut self, context: &mut Context<'_, impl Node>) -> State {
+    fn next_state(&mut self, may_look_up: bool, context: &mut Context<'_, impl Node>) -> State {
         let (node, now) = (context.node, context.now);
         let blocked = State::Blocked(now.after(DROP_FLOW_INTERVAL_MS));
         let last_flow_read_at = ago(now, DROP_FLOW_INTERVAL_MS);
@@ -185,7 +162,7 @@ impl Entry {
             } if !self.is_silent(node, now) => self.end_announcements(context),
             _ if !self.is_suspect(node, now) => State::Stale,
             State::Delay => {
-                if context.may_send && self.path_may_be_at_fault(context) {
+                if context.may_send && (self.path_may_be_at_fault(context) || !may_look_up) {
                     return State::Delay;
                 }
                 self.started_at = Some(now);
@@ -214,7 +191,7 @@ impl Entry {
     /// Leaves LOOKUP once the cluster has answered.
     fn follow_assignment(&mut self, since: Millis, context: &mut Context<'_, impl Node>) -> State {
         let Some(assignment) = context.node.assignment(self.ip, since) else {
-            context.output.needs_assignments = true;
+            context.output.needed_assignments.insert(self.ip);
             return self.state;
         };
         let is_undecided = matches!(assignment, Assignment::Unknown | Assignment::NoAnswer);
@@ -230,8 +207,7 @@ impl Entry {
         if is_refused {
             self.refusals = self.refusals.saturating_add(1);
         } else {
-            self.refusals = 0;
-            self.silence.attempts = self.silence.attempts.saturating_add(1);
+            self.count_attempt(context.now);
         }
         if self.is_assigned_here() {
             self.silence.other_mac = None;
@@ -440,6 +416,17 @@ impl Entry {
         self.silence.attempts <= 1 && (is_running || last_step_at.is_some_and(|at| at > since))
     }
 
+    /// Whether the address has just been looked up, and waits for its first announcement.
+    pub(super) fn is_queued(&self, now: Millis) -> bool {
+        matches!(
+            self.state,
+            State::Lookup(_) | State::Ready { .. } | State::Announce { .. }
+        ) && self.silence.announced_at.is_none()
+            && self
+                .started_at
+                .is_some_and(|at| now.since(at) < MAX_ASSIGNMENT_AGE_MS)
+    }
+
     pub(super) fn is_assigned_here(&self) -> bool {
         self.silence.assignment == Assignment::ThisNode
     }
@@ -467,7 +454,8 @@ impl Entry {
         now.since(claim.at) < max_age_ms
     }
 
-    /// Records a repair if return traffic has resumed right after an announcement.
+    /// Records a repair if a peer that was silent answers right after an announcement. Another
+    /// peer's answer proves nothing, because it might have come anyway.
     fn check_recovery(&mut self, node: &impl Node, now: Millis) {
         let silence = &mut self.silence;
         let (Some(announced_at), None, None) =
@@ -487,16 +475,22 @@ impl Entry {
             return;
         }
 
-        if let Some(answered_at) = traffic.answered_at.filter(|at| *at > silence.since) {
+        // A peer that was already silent while others answered has had a fault of its own.
+        let resumed = node.peers(self.ip).filter(|peers| {
+            peers.resumed_at > silence.since
+                && peers.outage_began_at < announced_at
+                && peers.outage_began_at.after(IN_FLIGHT_MS) > silence.since
+        });
+        if let Some(peers) = resumed {
             let own_mac = node.group().bridge_mac;
             silence.repair = Some(Repair {
                 address: self.ip,
                 is_egress_ip: true,
                 old_mac: node.other_claim(self.ip, own_mac).map(|claim| claim.mac),
                 new_mac: own_mac,
-                duration_ms: answered_at.since(silence.since),
+                duration_ms: peers.resumed_at.since(peers.outage_began_at),
             });
-        } else if traffic.is_still_silent(silence.since, now) {
+        } else if silence.next_packet_at.is_some() || traffic.is_still_silent(silence.since, now) {
             self.poll_at = Some(now.after(POLL_MS));
         }
     }

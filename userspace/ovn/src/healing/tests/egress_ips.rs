@@ -372,5 +372,5 @@ fn fifty_addresses_that_arrive_at_once_each_get_a_whole_round() {
     }
     world.advance_ms(30_000);
     assert_eq!(world.misdirected.len(), 0);
-    assert!(world.lookups <= 10, "{}", world.lookups);
+    assert_eq!(world.lookups, 50);
 }

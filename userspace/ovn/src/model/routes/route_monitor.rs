@@ -36,7 +36,7 @@ const BOTH_FAMILIES: [bool; 2] = [true, false];
 /// Tracks where the local gateway routers send off-link traffic.
 #[derive(Debug, Default)]
 pub struct Routing {
-    routes: Routes,
+    pub(crate) routes: Routes,
     has_changed: bool,
     /// The monitor conditions last returned by [`update`](Self::update), keyed by table.
     conditions: BTreeMap<&'static str, MonitorCondition>,
@@ -74,8 +74,12 @@ impl Routing {
         }
 
         let policies = TableRequest::new(POLICY, ["priority", "action", "match", "nexthop"]);
-        let policies = with_optional(policies, "nexthops output_port bfd_sessions");
+        let policies = with_optional(
+            policies,
+            "nexthops output_port bfd_sessions options external_ids",
+        );
         let snat = TableRequest::new(NAT, ["type", "logical_ip", "external_ip"]);
+        let snat = with_optional(snat, "external_ids");
         let nodes = TableRequest::new(ADDRESS_SET, ["addresses", "external_ids"]);
         let node_sets = NODE_SETS.map(|ids| {
             let text = |text: &str| Atom::String(text.into());

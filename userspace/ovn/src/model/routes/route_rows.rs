@@ -42,6 +42,8 @@ pub(crate) struct Policy {
     /// Whether the policy is in a named chain, and so only reachable through a `jump`.
     pub(crate) is_in_chain: bool,
     pub(super) bfd: Vec<Uuid>,
+    /// The packet mark that the policy sets for an EgressIP object, and that object's name.
+    pub(crate) egress_ip_mark: Option<(u32, Arc<str>)>,
 }
 
 /// A `NAT` row that rewrites source addresses in `logical_prefix` to `external_ip`.
@@ -51,6 +53,8 @@ pub(crate) struct Snat {
     pub(crate) external_ip: IpAddr,
     /// Whether a match expression restricts the rule to some packets.
     pub(crate) has_match: bool,
+    /// The name of the EgressIP object that the rule is for.
+    pub(crate) egress_ip_object: Option<Arc<str>>,
 }
 
 /// A row in the `BFD` table.
@@ -122,6 +126,7 @@ impl Policy {
             output_port: references(row, "output_port").pop(),
             is_in_chain: !text(row, "chain").is_empty(),
             bfd: references(row, "bfd_sessions"),
+            egress_ip_mark: packet_mark(row).zip(egress_ip_object(row)),
         }
     }
 
@@ -146,6 +151,7 @@ impl Snat {
             logical_prefix: parse_column(row, "logical_ip").pop()?,
             external_ip: parse_column(row, "external_ip").pop()?,
             has_match: !text(row, "match").is_empty(),
+            egress_ip_object: egress_ip_object(row),
         })
     }
 }
@@ -158,6 +164,24 @@ impl BfdSession {
             is_down: !matches!(&*text(row, "status"), "init" | "up"),
         })
     }
+}
+
+fn packet_mark(row: &Row) -> Option<u32> {
+    row.string_map("options")
+        .ok()?
+        .get("pkt_mark")?
+        .parse()
+        .ok()
+}
+
+/// ovnkube names the rows of an EgressIP `OBJECT_NAMESPACE/POD`.
+fn egress_ip_object(row: &Row) -> Option<Arc<str>> {
+    let ids = row.string_map("external_ids").ok()?;
+    let (object, _) = ids.get(NAME)?.split_once('_')?;
+    let has_other_owner = ids
+        .get(OWNER_TYPE)
+        .is_some_and(|owner| &**owner != "EgressIP");
+    (!has_other_owner).then(|| object.into())
 }
 
 /// Returns the addresses in an `Address_Set` row if it is the OVN-Kubernetes node IP set.
@@ -227,4 +251,6 @@ pub(crate) const NODE_SETS: [[(&str, &str); 2]; 2] = [
 
 pub(super) const OWNER_TYPE: &str = "k8s.ovn.org/owner-type";
 
-pub(super) const NODE_SET_NAME: (&str, &str) = ("k8s.ovn.org/name", "node-ips");
+const NAME: &str = "k8s.ovn.org/name";
+
+pub(super) const NODE_SET_NAME: (&str, &str) = (NAME, "node-ips");

@@ -98,8 +98,9 @@ fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) ->
     } else {
         match healing_state {
             State::Active => format!(
-                "{likely_cause}: the agent will announce the address if the next hop answers and \
-                 no other host uses it, so run this command again in a minute"
+                "{likely_cause}: the agent will announce the address if the traffic is not \
+                 one-way, the next hop answers and no other host uses the address, so run this \
+                 command again in a minute"
             ),
             State::Paused => {
                 format!("{likely_cause}: run `neighsteer resume` so that the agent announces it")

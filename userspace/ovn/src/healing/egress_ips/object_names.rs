@@ -1,0 +1,86 @@
+//! Finds the name of an address's EgressIP object on this node, because the API server cannot
+//! search by address.
+//!
+//! For the default network, the SNAT rule has the name. For a UDN, a router policy has the name and
+//! sets a packet mark, and a flow on the bridge translates packets with that mark to the address.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use super::assignments::is_object_name;
+use crate::{
+    model::{routes::Routing, topology::BridgeGroup},
+    openflow::{Action, InstalledFlow, Match},
+};
+
+/// Which EgressIP objects to request for an address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ObjectQuery {
+    /// The object that ovnkube's rows name.
+    Named(Arc<str>),
+    /// Only the host can send from the address, so it is almost certainly a VIP, and not worth a
+    /// large list.
+    FirstPage,
+    /// The pods' packets are translated to the address, but no row names its object.
+    All,
+}
+
+/// The names of the EgressIP objects in the rows of one bridge's gateway routers.
+#[derive(Clone, Debug, Default)]
+pub struct ObjectNames {
+    by_snat_address: BTreeMap<IpAddr, Option<Arc<str>>>,
+    by_mark: BTreeMap<u32, Arc<str>>,
+    snat_flows: Match,
+}
+
+impl ObjectNames {
+    /// Collects the names.
+    #[must_use]
+    pub fn new(routing: &Routing, group: &BridgeGroup) -> Self {
+        let routes = &routing.routes;
+        let ports: BTreeMap<_, _> = group
+            .routers()
+            .map(|router| (&router.name, router.ofport))
+            .collect();
+        let mut names = Self::default();
+        names.snat_flows.dl_src = Some(group.bridge_mac);
+        for router in routes.routers.values() {
+            let Some(&port) = ports.get(&router.name) else {
+                continue;
+            };
+            for rule in routes.snat_of(router) {
+                let name = names.by_snat_address.entry(rule.external_ip).or_default();
+                *name = name.take().or_else(|| rule.egress_ip_object.clone());
+            }
+            let policies = routes.policies_of(router);
+            for (mark, name) in policies.filter_map(|policy| policy.egress_ip_mark.clone()) {
+                names.by_mark.insert(mark, name);
+                // Each UDN's port has the flows of all marks, so one port's flows are enough.
+                names.snat_flows.in_port = Some(port.into());
+            }
+        }
+        names
+    }
+
+    /// Returns which flows [`Self::query`] needs for `ip`, if it needs any.
+    #[must_use]
+    pub fn needed_flows(&self, ip: IpAddr) -> Option<&Match> {
+        (!self.by_snat_address.contains_key(&ip)).then_some(&self.snat_flows)
+    }
+
+    /// Returns the smallest request that tells whose `ip` is.
+    #[must_use]
+    pub fn query(&self, ip: IpAddr, flows: &[InstalledFlow]) -> ObjectQuery {
+        let translates = |action: &Action| action.snat_address() == Some(ip);
+        let of_flows = flows
+            .iter()
+            .filter(|installed| installed.flow.actions.iter().any(translates))
+            .map(|installed| self.by_mark.get(&installed.flow.matches.pkt_mark?));
+        let of_rule = self.by_snat_address.get(&ip).map(Option::as_ref);
+        let mut names = of_rule.into_iter().chain(of_flows).peekable();
+        if names.peek().is_none() {
+            return ObjectQuery::FirstPage;
+        }
+        let name = names.flatten().find(|name| is_object_name(name));
+        name.cloned().map_or(ObjectQuery::All, ObjectQuery::Named)
+    }
+}

@@ -1,0 +1,134 @@
+//! Tests that dead servers and one-way traffic are not taken for a stale MAC of an EgressIP.
+
+use super::{node::Peer, world::Stream, *};
+
+const EGRESS_IP: IpAddr = ip(60);
+const SYSLOG: Stream = silent(Peer::Udp(514));
+
+const fn healthy(peer: Peer) -> Stream {
+    Stream {
+        destination: ALL_OFF_LINK,
+        neighbour: GATEWAY,
+        egress_ip: Some(EGRESS_IP),
+        peer,
+        is_peer_silent: false,
+    }
+}
+
+const fn silent(peer: Peer) -> Stream {
+    Stream {
+        is_peer_silent: true,
+        ..healthy(peer)
+    }
+}
+
+fn new_world() -> World {
+    let mut world = World::with_neighbour(Mode::FanOut, GATEWAY, Host::two_way(mac(1)));
+    world.node.egress_ips.insert(EGRESS_IP);
+    world.assignment = Assignment::ThisNode;
+    world
+}
+
+fn send(world: &mut World, streams: &[Stream], ms: u64) {
+    world.streams = streams.to_vec();
+    world.advance_ms(ms);
+    world.healer.refresh_foreign_sources(&world.node, world.now);
+}
+
+#[track_caller]
+fn assert_fault_heals(world: &mut World, streams: &[Stream]) {
+    assert_eq!(world.repairs, []);
+    world.misdirected.insert(EGRESS_IP);
+    send(world, streams, 5_000);
+    assert!(world.misdirected.is_empty());
+    send(world, streams, 10_000);
+    assert_eq!(world.repairs.len(), 1);
+    let outage_ms = world.repairs.remove(0).duration_ms;
+    assert!((1_000..5_000).contains(&outage_ms), "{outage_ms}");
+}
+
+#[test]
+fn backup_of_a_dead_server_is_no_repair_and_delays_no_real_one() {
+    for assignment in [Assignment::ThisNode, Assignment::Unknown] {
+        for port in [Peer::Tcp, Peer::Udp] {
+            for dead_ms in (1_000..6_000).step_by(500) {
+                let mut world = new_world();
+                world.assignment = assignment.clone();
+                for _ in 0..10 {
+                    send(&mut world, &[silent(port(1))], dead_ms);
+                    send(&mut world, &[healthy(port(2))], 15_000);
+                }
+                assert_fault_heals(&mut world, &[healthy(port(2))]);
+            }
+        }
+    }
+}
+
+#[test]
+fn second_fault_heals_as_fast_as_the_first() {
+    let mut world = new_world();
+    for _ in 0..3 {
+        assert_fault_heals(&mut world, &[healthy(Peer::Udp(53))]);
+    }
+}
+
+#[test]
+fn outage_of_an_address_that_returns_excludes_its_absence() {
+    for (lost_ms, away_ms) in [(500, 90_000), (1_000, 90_000), (1_000, 7_000)] {
+        let mut world = new_world();
+        let streams = [healthy(Peer::Udp(53))];
+        send(&mut world, &streams, 5_000);
+        world.misdirected.insert(EGRESS_IP);
+        send(&mut world, &streams, lost_ms);
+        world.node.egress_ips.clear();
+        send(&mut world, &[], away_ms);
+        world.node.egress_ips.insert(EGRESS_IP);
+        assert_fault_heals(&mut world, &streams);
+    }
+}
+
+#[test]
+fn syslog_between_queries_causes_one_lookup_and_none_by_an_observer() {
+    for (healing, lookups) in [(Some(INTERVAL_MS), 1), (None, 0)] {
+        let mut world = new_world();
+        world.set_healing(healing);
+        for _ in 0..80 {
+            send(&mut world, &[SYSLOG], 14_500);
+            send(&mut world, &[SYSLOG, healthy(Peer::Udp(53))], 500);
+        }
+        assert_eq!((world.lookups, world.repairs.len()), (lookups, 0));
+    }
+}
+
+#[test]
+fn endless_one_way_traffic_causes_one_lookup() {
+    for healing in [Some(INTERVAL_MS), None] {
+        for pause_ms in [0, 20_000, 600_000] {
+            let mut world = new_world();
+            world.set_healing(healing);
+            for _ in 0..10 {
+                send(&mut world, &[SYSLOG], 60_000);
+                send(&mut world, &[], pause_ms);
+            }
+            assert_eq!(world.lookups, 1);
+        }
+    }
+}
+
+#[test]
+fn one_way_traffic_delays_no_repair() {
+    for peer in [Peer::Tcp(443), Peer::Udp(53)] {
+        let mut world = new_world();
+        send(&mut world, &[SYSLOG], 600_000);
+        assert_fault_heals(&mut world, &[SYSLOG, healthy(peer)]);
+    }
+}
+
+#[test]
+fn scan_causes_five_lookups_and_then_one_a_minute() {
+    let mut world = new_world();
+    for port in 0..600 {
+        send(&mut world, &[silent(Peer::Tcp(port))], 1_000);
+    }
+    assert!(world.lookups <= 5 + 10, "{}", world.lookups);
+}
