@@ -3,8 +3,8 @@
 use std::fs;
 
 use neighsteer_tests::lab::{
-    AgentProcess, BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6,
-    Network, Release,
+    AgentProcess, BRIDGE, BRIDGE_MAC, Builder, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
+    NODE_IPV6, Network, Release,
 };
 use serde_json::json;
 
@@ -23,13 +23,11 @@ struct Node {
 
 impl Node {
     fn start(mode: &'static str) -> Self {
-        let rig = Rig::new(
-            Lab::builder()
-                .run_manager(false)
-                .release(Release::V1_3)
-                .pods_on_networks([1])
-                .udns(2),
-        );
+        Self::start_with(mode, Lab::builder().release(Release::V1_3))
+    }
+
+    fn start_with(mode: &'static str, builder: Builder) -> Self {
+        let rig = Rig::new(builder.run_manager(false).pods_on_networks([1]).udns(2));
         let (lab, netns) = (&rig.lab, rig.lab.node_netns());
         lab.describe_port(&lab.uplink(), "p0").unwrap();
         for port in [FIRST, SECOND] {
@@ -231,4 +229,62 @@ fn bridge_is_not_steered_while_the_host_port_is_in_doubt() {
     assert_eq!(lab.static_fdb_entry().unwrap(), Some(node.number(FIRST)));
     lab.add_static_fdb_entry_to(SECOND).unwrap();
     node.wait_until_healthy(SECOND);
+}
+
+#[test]
+fn hosts_frames_choose_among_pfs_on_a_bridge_without_ovnkube() {
+    let node = Node::start("dpu");
+    let lab = &node.rig.lab;
+    node.rig.remove_ovnkube_flows();
+    let netns = lab.node_netns();
+    netns.ip(&format!("link set {SECOND} down\n")).unwrap();
+    lab.remove_static_fdb_entry().unwrap();
+
+    let mut observer = node.agent(&[]);
+    node.rig
+        .wait_until_status("the bridge to be observed", |status| {
+            status["groups"][0].is_object()
+        });
+    observer.terminate(TIMEOUT).unwrap();
+
+    let _agent = node.agent(&["--steer", "--flows=complete"]);
+    node.wait_until_declined("may be behind any of");
+    netns.ip(&format!("link set {SECOND} up\n")).unwrap();
+    eventually("the host's frames to decide", || {
+        let mut ping = netns.command("ping");
+        ping.args(["-c1", "-W1", &GATEWAY_IPV4.to_string()])
+            .output()
+            .unwrap();
+        lab.static_fdb_entry().unwrap().ok_or("no static FDB entry")
+    });
+    node.wait_until_healthy(SECOND);
+    node.assert_host_works(SECOND);
+}
+
+#[test]
+fn accelerated_interface_in_a_vlan_is_steered_without_findings() {
+    for release in [Release::V1_3, Release::Master] {
+        let node = Node::start_with("full", Lab::builder().release(release).vlan(100));
+        let rig = &node.rig;
+        rig.lab.vsctl(["del-port", BRIDGE, FIRST]).unwrap();
+        rig.lab.vsctl(["set", "port", SECOND, "tag=100"]).unwrap();
+        let mut agent = node.agent(&["--steer"]);
+        node.wait_until_healthy(SECOND);
+        rig.wait_for_lease();
+        rig.ping(Network(1), GATEWAY_IPV4.into());
+        rig.wait_until_known_to_all(GATEWAY_IPV4.into());
+        for command in [
+            &["audit"][..],
+            &["why", "default", &GATEWAY_IPV4.to_string()],
+        ] {
+            let output = rig.run(command);
+            assert!(output.status.success(), "{release}: {output:?}");
+        }
+        node.assert_host_works(SECOND);
+        agent.terminate(TIMEOUT).unwrap();
+        node.clean_up();
+        // Without an agent, the host cannot resolve IPv6 here: ovnkube-node floods NAs with their tag.
+        let entry = rig.lab.static_fdb_entry().unwrap();
+        assert_eq!(entry, Some(node.number(SECOND)));
+    }
 }

@@ -54,8 +54,7 @@ async fn read(
             return Ok(recent.clone());
         }
         let mut control = UnixCtl::for_vswitchd(run_directory)?.connect().await?;
-        let fdb = query.ports_in_fdb(&control.fdb_show(bridge).await?);
-        anyhow::Ok(HostEvidence { flows, fdb })
+        anyhow::Ok(query.evidence(flows, &control.fdb_show(bridge).await?))
     };
     // Debug level is enough, because the bridge's steering task reports a failing ovs-vswitchd.
     timeout(READ_TIMEOUT, reading)

@@ -176,7 +176,8 @@ impl Driver {
                 // Only wakes the loop; `run_pending_work` sends the writes.
                 () = or_pending(next_write_due.map(|due| sleep_until(due.into()))) => {}
                 Some(outcome) = self.attachments.next_outcome() => {
-                    self.attachments.on_job_finished(outcome); self.exclude_shared_blocks();
+                    self.attachments.on_job_finished(outcome);
+                    self.exclude_shared_blocks();
                     self.configure_healers();
                 }
                 () = self.monitor.ready() => self.update_monitor(),

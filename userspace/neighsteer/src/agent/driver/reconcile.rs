@@ -80,7 +80,7 @@ impl Driver {
                     .take(MAX_LOGGED_REASONS)
                     .map(ToString::to_string)
                     .collect::<Vec<_>>();
-                tracing::warn!(%bridge, source = %previous.source, skipped = skipped.join("; "), "a bridge is no longer steered because it has no usable gateway router");
+                tracing::warn!(%bridge, source = %previous.source, skipped = skipped.join("; "), "a bridge is no longer steered");
             }
         }
         self.logged_groups = groups;

@@ -23,7 +23,7 @@ use crate::{
     representor::Representors,
     rows::Table,
     statics::StaticRow,
-    topology::{Dpu, HostEvidence, host_ports_in_flows},
+    topology::{Dpu, host_ports_in_flows},
 };
 
 /// Which routers a model includes: only this chassis', or those of every chassis.
@@ -81,10 +81,8 @@ impl Bundle {
         for query in &model.host_queries {
             // As on a node whose ovs-vswitchd does not answer, a missing part is no evidence.
             let flows = self.flows(&query.bridge).unwrap_or_default();
-            let evidence = HostEvidence {
-                flows: host_ports_in_flows(&flows, query.mac),
-                fdb: query.ports_in_fdb(&self.fdb(&query.bridge).unwrap_or_default()),
-            };
+            let fdb = self.fdb(&query.bridge).unwrap_or_default();
+            let evidence = query.evidence(host_ports_in_flows(&flows, query.mac), &fdb);
             model.host_answers.insert(query.clone(), evidence);
         }
         if !model.host_answers.is_empty() {

@@ -129,7 +129,8 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
     let others = group.other_ports.iter().filter_map(|name| names.port(name));
     let external_ports: BTreeSet<Port> = ingress.chain(others).collect();
-    let host_ports = [Port::Local, host_port(&group.host)];
+    let host = host_port(&group.host);
+    let host_ports = [Port::Local, host];
 
     let outputs_to_several = |flow: &&Flow| {
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
@@ -163,7 +164,7 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
             TrafficKind::OtherMulticast => external_ports.contains(&port),
             kind if kind.is_arp() => group.ipv4,
             kind if kind.is_multicast() => group.ipv6,
-            _ => group.ipv6 && (external_ports.contains(&port) || host_ports.contains(&port)),
+            _ => group.ipv6 && (external_ports.contains(&port) || port == host),
         };
         for kind in TrafficKind::value_variants().iter().filter(can_arrive) {
             let mut region = kind.region(group, port);

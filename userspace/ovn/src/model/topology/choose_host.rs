@@ -99,7 +99,7 @@ impl<'a> HostChoice<'_, 'a> {
     /// The port that the evidence names, unless the settings contradict it.
     fn confirmed_port(&self, evidence: &HostEvidence) -> Result<&'a str, String> {
         let Some(port) = self.port_in_use(evidence)? else {
-            return self.only_likely_port();
+            return self.only_likely_port(evidence.learned);
         };
         if self.only_observes {
             return Ok(port);
@@ -146,9 +146,7 @@ impl<'a> HostChoice<'_, 'a> {
             if self.dpu.is_some() {
                 in_flows.remove(self.local());
             }
-            if self.dpu.is_some() || !in_flows.is_empty() {
-                in_fdb.remove(self.local());
-            }
+            in_fdb.remove(self.local());
         }
 
         if self.only_observes && !in_flows.is_empty() {
@@ -172,7 +170,7 @@ impl<'a> HostChoice<'_, 'a> {
 
     /// The expected port of a bridge without evidence, if it has no rival. A wrong guess could keep
     /// a starting ovnkube-node from reaching the API server, and so from ever correcting it.
-    fn only_likely_port(&self) -> Result<&'a str, String> {
+    fn only_likely_port(&self, learned: Option<Port>) -> Result<&'a str, String> {
         let port = self.expected_port()?;
         let Some(dpu) = self.dpu else {
             if self.local_has_node_mac() || !self.has_other_ports() {
@@ -186,14 +184,19 @@ impl<'a> HostChoice<'_, 'a> {
             ));
         };
         let pfs = dpu.representors.tied_pfs(&self.view.device_ports());
-        if pfs.len() > 1 && !self.is_configured() {
-            return Err(format!(
-                "the host may be behind any of {}, and no flow or static FDB entry names one yet: \
-                 wait for ovnkube-node, or specify the port with --host-representor",
-                names(pfs)
-            ));
+        // An observer pins no MAC, and must keep watching a bridge that has lost its flows.
+        if pfs.len() <= 1 || self.is_configured() || self.only_observes {
+            return Ok(port);
         }
-        Ok(port)
+        // A bridge without ovnkube-node has no other evidence than the host's own frames.
+        let sender = learned.and_then(|port| self.name(port));
+        sender.filter(|port| pfs.contains(port)).ok_or_else(|| {
+            format!(
+                "the host may be behind any of {}, and no flow or FDB entry names one yet: wait \
+                 for ovnkube-node, or specify the port with --host-representor",
+                names(pfs)
+            )
+        })
     }
 
     /// Returns `None` if the port does not exist, or leads to OVN.

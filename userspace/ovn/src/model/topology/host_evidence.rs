@@ -33,8 +33,10 @@ pub struct HostQuery {
 pub struct HostEvidence {
     /// The result of [`host_ports_in_flows`].
     pub flows: BTreeSet<Port>,
-    /// The result of [`HostQuery::ports_in_fdb`].
+    /// The ports of the static FDB entries.
     pub fdb: BTreeSet<Port>,
+    /// The port that last sent from the MAC, if no flow or static entry names a port.
+    pub learned: Option<Port>,
 }
 
 /// The evidence of each bridge that has been read.
@@ -59,15 +61,24 @@ pub fn host_ports_in_flows(installed: &[InstalledFlow], mac: Mac) -> BTreeSet<Po
 }
 
 impl HostQuery {
-    /// Returns the ports of the static entries for the node's MAC. Up to v1.3, ovnkube-node's entry
+    /// Adds what the FDB says to the ports that the `flows` name. Up to v1.3, ovnkube-node's entry
     /// is in VLAN 0 even with a gateway VLAN.
     #[must_use]
-    pub fn ports_in_fdb(&self, entries: &[FdbEntry]) -> BTreeSet<Port> {
-        entries
-            .iter()
-            .filter(|entry| entry.is_static && entry.mac == self.mac)
-            .filter(|entry| [0, self.vlan].contains(&entry.vlan))
-            .filter_map(|entry| entry.port)
-            .collect()
+    pub fn evidence(&self, flows: BTreeSet<Port>, entries: &[FdbEntry]) -> HostEvidence {
+        let ports = |is_static| {
+            entries
+                .iter()
+                .filter(move |entry| entry.is_static == is_static && entry.mac == self.mac)
+                .filter(|entry| [0, self.vlan].contains(&entry.vlan))
+                .filter_map(|entry| entry.port)
+        };
+        let fdb: BTreeSet<_> = ports(true).collect();
+        // A learned entry moves between the host and the routers, and each move costs a rebuild.
+        let is_undecided = flows.is_empty() && fdb.is_empty();
+        HostEvidence {
+            learned: ports(false).next().filter(|_| is_undecided),
+            flows,
+            fdb,
+        }
     }
 }

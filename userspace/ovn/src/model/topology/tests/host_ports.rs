@@ -74,6 +74,7 @@ fn group(
     let evidence = HostEvidence {
         flows: flows.iter().copied().map(port).collect(),
         fdb: fdb.iter().copied().map(port).collect(),
+        learned: None,
     };
     let (mut topology, _) = build([(queries.pop_first().unwrap(), evidence)].into());
     topology
@@ -147,6 +148,7 @@ fn bridge_in_doubt_is_left_out_with_the_deciding_setting() {
         (group(&same, None, &[PF1], &[LOCAL]), "different ports"),
         (group(&same, None, &[LOCAL], &[PF1]), "different ports"),
         (group(&other, None, &[GONE], &[]), "port 99"),
+        (group(&other, None, &[], &[LOCAL]), "--gateway-interface"),
         (
             group(&other, None, &[], &[]),
             "--gateway-accelerated-interface",
@@ -190,5 +192,7 @@ fn only_ovnkubes_flow_and_static_entries_for_the_node_are_evidence() {
     let fdb = parse_fdb(&format!(
         "port VLAN MAC Age\n21 0 {mac} static\n2 100 {mac} 3\n20 7 {mac} static\n"
     ));
-    assert_eq!(query.ports_in_fdb(&fdb.unwrap()), [port(PF1)].into());
+    let evidence = query.evidence([].into(), &fdb.unwrap());
+    assert_eq!(evidence.fdb, [port(PF1)].into());
+    assert_eq!(evidence.learned, None);
 }
