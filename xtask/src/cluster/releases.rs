@@ -5,13 +5,14 @@ use std::path::Path;
 use crate::{exec, files, package::image, progress, workspace::Workspace};
 
 /// The version that each release reports, and its commit.
-const RELEASES: [(&str, &str); 6] = [
+const RELEASES: [(&str, &str); 7] = [
     ("0.1.0", "a98ed01"),
     ("0.1.0", "5ecc4e67"),
     ("0.2.0", "15b93395"),
     ("0.3.0", "cc9940c3"),
     ("0.4.0", "ca3b8118"),
     ("0.5.0", "274af5ce"),
+    ("0.6.0", "228fe609"),
 ];
 
 /// Unpacks each release into the directory `VERSION-COMMIT`, and builds an image with the same tag.

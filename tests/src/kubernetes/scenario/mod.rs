@@ -36,7 +36,7 @@ struct Step {
 }
 
 /// The steps in order. Each starts from the state that the previous one left.
-const STEPS: [Step; 30] = [
+const STEPS: [Step; 31] = [
     Step {
         name: "a one-off `audit` from the image gives a verdict",
         run: one_off::audit,
@@ -175,6 +175,11 @@ const STEPS: [Step; 30] = [
     Step {
         name: "0.5.0 can be upgraded and rolled back",
         run: upgrades::from_0_5_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.6.0 can be upgraded and rolled back",
+        run: upgrades::from_0_6_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {

@@ -217,6 +217,12 @@ pub(super) fn from_0_5_0_and_back(context: &StepContext) -> Result<()> {
     rollout::upgrade_and_remove(context)
 }
 
+pub(super) fn from_0_6_0_and_back(context: &StepContext) -> Result<()> {
+    upgrade_and_roll_back(context, "neighsteer:0.6.0-228fe609")?;
+    expect_healing(context)?;
+    rollout::upgrade_and_remove(context)
+}
+
 /// Installs a release that has the shared lookup, upgrades it, and rolls back to it.
 fn upgrade_and_roll_back(context: &StepContext, image: &str) -> Result<()> {
     rollout::install_release(context, image, /* options */ "")?;
