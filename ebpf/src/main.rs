@@ -124,7 +124,7 @@ fn tc_note_path_and_peer(context: TcContext, role: PacketRole) {
 
 #[inline(never)]
 fn tc_note_peer(context: TcContext, role: PacketRole, is_sent: bool) {
-    peers::note_packet(&Packet(&context), role, is_sent);
+    peers::note_packet(context, role, is_sent);
 }
 
 /// Passes a packet to [`reachability`], and makes sure that an answer to the packet is seen.

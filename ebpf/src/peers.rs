@@ -1,16 +1,20 @@
 //! Records which peers of an EgressIP answer: see [`neighsteer_common::peers`].
 //!
-//! Each table is searched in a function of its own, because the verifier merges its paths where a
-//! function returns.
+//! Each step is a function, because the verifier merges its paths where a function returns. A
+//! function can return only one number.
 
+use core::num::NonZeroU64;
+
+use aya_ebpf::programs::TcContext;
 use neighsteer_common::{
-    Frame, data,
+    data,
     peers::{self, PEER_SETS, SUMMARY_MAC, Sent, Summary},
     reachability::{Addresses, PathKey, PathSet, TICK_SHIFT},
 };
 
 use crate::{
     clock, mac_number,
+    packet::Packet,
     reachability::{PATH_SCOPE, PATHS, PacketRole},
 };
 
@@ -21,16 +25,15 @@ static mut PEERS: [PathSet; PEER_SETS] = unsafe { core::mem::zeroed() };
 
 /// Records a packet from or to an EgressIP.
 #[inline(always)]
-pub fn note_packet<F: Frame>(frame: &F, role: PacketRole, is_sent: bool) -> Option<()> {
+pub fn note_packet(context: TcContext, role: PacketRole, is_sent: bool) -> Option<()> {
     let seed = PATH_SCOPE.get(0)?.seed;
-    let packet = Addresses::from_frame(frame)?;
-    let local = if is_sent {
-        packet.source
-    } else {
-        packet.destination
+    let summary = summary_key(TcContext::new(context.skb.skb), seed, is_sent)?.get();
+    let summary = PathKey {
+        set: (summary >> 32) as u32,
+        id: summary as u32,
     };
-    let summary = PathKey::new(seed, local, mac_number(SUMMARY_MAC));
-    let (hash, is_tcp) = data::peer(frame, is_sent)?;
+    let hash = peer_hash(context, is_sent)?.get();
+    let is_tcp = hash & 1 != 0;
     let peer = PathKey::new(seed, [hash, 0], 0);
     let now = (clock::now_ns() >> TICK_SHIFT) as u32;
     if is_sent {
@@ -40,6 +43,26 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole, is_sent: bool) -> Opti
         summarise_received(summary, note_received(peer, now), now);
     }
     Some(())
+}
+
+/// The key of the EgressIP's summary, with the set in the upper half.
+#[inline(never)]
+fn summary_key(context: TcContext, seed: u64, is_sent: bool) -> Option<NonZeroU64> {
+    let packet = Addresses::from_frame(&Packet(&context))?;
+    let local = if is_sent {
+        packet.source
+    } else {
+        packet.destination
+    };
+    let key = PathKey::new(seed, local, mac_number(SUMMARY_MAC));
+    NonZeroU64::new(u64::from(key.set) << 32 | u64::from(key.id))
+}
+
+/// The peer's hash, whose lowest bit is set for TCP.
+#[inline(never)]
+fn peer_hash(context: TcContext, is_sent: bool) -> Option<NonZeroU64> {
+    let (hash, is_tcp) = data::peer(&Packet(&context), is_sent)?;
+    NonZeroU64::new(hash << 1 | u64::from(is_tcp))
 }
 
 #[inline(always)]
