@@ -50,7 +50,7 @@ jobs:
     needs: plugin
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # The packages need the build machine's glibc or a newer one.
+    # A newer Debian can link to a glibc after 2.34, which `cargo xtask release` refuses.
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v5

@@ -11,7 +11,7 @@ use crate::{
     arm64, build_ebpf,
     chart::{self, helm::Helm},
     exec, files,
-    package::{self, agent::Agent, format::Format, plugin},
+    package::{self, agent::Agent, format::Format, glibc, plugin},
     workspace::Workspace,
 };
 
@@ -63,7 +63,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     );
     chart::check(workspace)?;
 
-    let mut artifacts = plugin::write(workspace, &args.profile, &args.plugin_target)?;
+    let mut artifacts = plugin::write(
+        workspace,
+        &args.profile,
+        &args.plugin_target,
+        glibc::check_for_release,
+    )?;
     let with_lab = false;
     let native_agent = package::build(workspace, &args.profile, with_lab)?;
     check_version_output(workspace, &native_agent)?;
@@ -80,6 +85,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         agents.push(Agent::from_arm64_build(workspace)?);
     }
     for agent in &agents {
+        glibc::check_for_release(&agent.binary)?;
         artifacts.extend(package::pack(
             workspace,
             &args.profile,

@@ -16,7 +16,7 @@ pub(crate) struct Agent {
     pub(super) architecture: &'static str,
     /// The architecture name used by Rust, GCC and RPM.
     pub(super) cpu: &'static str,
-    pub(super) binary: PathBuf,
+    pub(crate) binary: PathBuf,
 }
 
 impl Agent {

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use super::{agent::Agent, notices, pages, sbom};
+use super::{agent::Agent, glibc, notices, pages, sbom};
 use crate::{
     exec, files,
     workspace::{Package, Workspace},
@@ -48,7 +48,7 @@ pub(super) fn write(
     let control = read_deploy_file("debian/control")?
         .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
         .replace("@ARCHITECTURE@", agent.architecture)
-        .replace("@LIBC@", &min_glibc_version(&agent.binary)?);
+        .replace("@LIBC@", &glibc::min_version(&agent.binary)?);
     write("DEBIAN/control", &control)?;
     write("DEBIAN/conffiles", "/etc/neighsteer/config.toml\n")?;
     for script in SCRIPTS {
@@ -102,20 +102,4 @@ fn write_manual(native_agent: &Path, root: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns the minimum glibc version, such as `2.34`, from the binary's symbol versions.
-pub(super) fn min_glibc_version(binary: &Path) -> anyhow::Result<String> {
-    const PREFIX: &[u8] = b"GLIBC_2.";
-    let bytes = std::fs::read(binary).with_context(|| binary.display().to_string())?;
-    // Each window has room for a minor version of two digits, or of one digit and a NUL.
-    let minor_versions = bytes.windows(PREFIX.len() + 2).filter_map(|window| {
-        let digits = window.strip_prefix(PREFIX)?;
-        let digits = std::str::from_utf8(digits).ok()?;
-        digits.trim_end_matches('\0').parse::<u8>().ok()
-    });
-    let newest = minor_versions
-        .max()
-        .context("no glibc symbol versions found in the agent")?;
-    Ok(format!("2.{newest}"))
 }

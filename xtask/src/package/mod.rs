@@ -5,6 +5,7 @@ pub(crate) mod agent;
 mod contents;
 pub(crate) mod crates;
 pub(crate) mod format;
+pub(crate) mod glibc;
 mod host_files;
 pub(crate) mod image;
 mod install;
@@ -67,7 +68,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         None => None,
     };
     if !args.image {
-        for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
+        for file in plugin::write(workspace, &args.profile, &args.plugin_target, |_| Ok(()))? {
             print_artifact(&file)?;
         }
     }

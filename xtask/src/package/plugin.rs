@@ -103,11 +103,12 @@ struct PluginBuild<'a> {
 }
 
 /// Builds the plugin for the host and each of `targets`. A `TARGET=FOLDER` entry uses prebuilt
-/// binaries. Returns the archive paths followed by the manifest path.
+/// binaries. Each binary must pass `check`. Returns the archive paths followed by the manifest path.
 pub(crate) fn write(
     workspace: &Workspace,
     profile: &str,
     targets: &[String],
+    check: fn(&Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<Vec<PathBuf>> {
     let builds = plan_builds(targets)?;
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
@@ -132,6 +133,7 @@ pub(crate) fn write(
         files::remove_dir(&staging_dir)?;
         for name in platform.programs() {
             let from = bin_dir.join(&name);
+            check(&from)?;
             let to = staging_dir.join(&name);
             // The host's `strip` only handles native binaries.
             match target {

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::ensure;
 
-use super::{agent::Agent, contents};
+use super::{agent::Agent, glibc};
 use crate::{
     exec, files,
     setup::{self, trees},
@@ -42,7 +42,7 @@ pub(super) fn write(
     let spec = files::read(&deploy.join("rpm/neighsteer.spec"))?
         .replace("@VERSION@", version)
         .replace("@LICENCES@", licences)
-        .replace("@LIBC@", &contents::min_glibc_version(&agent.binary)?)
+        .replace("@LIBC@", &glibc::min_version(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
         .replace("@PRERM@", &prerm);
     let spec_file = dir.join("neighsteer.spec");
