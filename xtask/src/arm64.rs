@@ -14,13 +14,15 @@ use crate::{
     package::crates,
     progress,
     setup::{packages, trees},
-    workspace::Workspace,
+    workspace::{Workspace, remove_package_variables},
 };
 
 /// The target triple for BlueField DPUs and arm64 nodes.
 const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The linker and C compiler for arm64.
 const LINKER: &str = "aarch64-linux-gnu-gcc";
+/// The `strip` for arm64, which comes with [`LINKER`].
+pub(crate) const STRIP: &str = "aarch64-linux-gnu-strip";
 /// The example program that runs the frame classifier.
 const CLASSIFIER_EXAMPLE: &str = "judge";
 /// The C library for arm64.
@@ -58,6 +60,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let relative_path = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
     println!("{}", relative_path.display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns a `cargo build` for arm64, and installs missing packages.
+pub(crate) fn build_command(workspace: &Workspace) -> anyhow::Result<Command> {
+    Ok(cargo(workspace, &ensure_compiler()?, "build"))
 }
 
 /// Checks the architecture-specific datapath crate, and builds the classifier for its arm64 test.
@@ -121,6 +128,7 @@ fn target_dir(workspace: &Workspace) -> PathBuf {
 /// Builds a cargo command for arm64. The committed eBPF object works on both architectures.
 fn cargo(workspace: &Workspace, compiler: &Compiler, subcommand: &str) -> Command {
     let mut cargo = compiler.cargo();
+    remove_package_variables(&mut cargo);
     cargo
         .current_dir(&workspace.root)
         // No nightly feature is needed, and dependencies would try to use them.

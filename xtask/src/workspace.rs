@@ -116,16 +116,19 @@ impl Workspace {
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(cargo_program());
         cargo.current_dir(&self.root);
-        // Remove the variables that `cargo run` has set for xtask. Build scripts such as ring's
-        // watch them, so each switch between `cargo xtask test` and `cargo test` would cause a
-        // rebuild.
-        for (name, _) in env::vars_os() {
-            let text = name.to_string_lossy();
-            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-                cargo.env_remove(name);
-            }
-        }
+        remove_package_variables(&mut cargo);
         cargo
+    }
+}
+
+/// Removes the variables that `cargo run` has set for xtask. Build scripts such as ring's watch them,
+/// so each switch between xtask and plain cargo would cause a rebuild.
+pub(crate) fn remove_package_variables(cargo: &mut Command) {
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
     }
 }
 

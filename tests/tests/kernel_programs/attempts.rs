@@ -265,7 +265,7 @@ fn attempts_outside_gateway_vlan_are_ignored() {
 #[test]
 fn verifying_programs_leaves_no_pins() {
     let Some(pair) = VethPair::new() else { return };
-    for hook in [Hook::Tc, Hook::Xdp] {
+    for &hook in hooks() {
         load::check_program(hook).unwrap();
     }
     assert!(pair.is_clean());

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use neighsteer::datapath::{self, AttachOptions, Direction, Hook, State};
+use neighsteer::datapath::{self, AttachOptions, Direction, State};
 use neighsteer_common::Validate;
 use nix::mount::{MsFlags, mount};
 
@@ -13,7 +13,7 @@ use crate::veth::*;
 fn three_capabilities_are_enough_to_attach_replace_and_detach() {
     // The test reruns itself in a child process with reduced capabilities. This branch is the child.
     if let Some(bpffs) = inherited_bpffs() {
-        for hook in [Hook::Tc, Hook::Xdp] {
+        for &hook in hooks() {
             attach_replace_and_detach(&AttachOptions {
                 interface: UPLINK.to_owned(),
                 direction: Direction::Ingress,

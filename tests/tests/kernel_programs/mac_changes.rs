@@ -102,7 +102,7 @@ fn each_mac_change_is_reported_once() {
         |mac| tagged(&frames::neighbor_solicitation(mac, IPV6, OTHER_IPV6), 5),
         |mac| frames::neighbor_advertisement(mac, OTHER_IPV6, Mac(BRIDGE_MAC), IPV6),
     ];
-    for hook in [Hook::Tc, Hook::Xdp] {
+    for &hook in hooks() {
         pair.attach(hook);
         for build_frame in frame_builders {
             deliver_to_uplink(

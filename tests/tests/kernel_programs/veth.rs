@@ -61,6 +61,14 @@ pub const XDP: AttachMethod = AttachMethod {
 };
 pub const ATTACH_METHODS: [AttachMethod; 3] = [TC, CLSACT, XDP];
 
+/// Returns the hooks whose programs this kernel can load.
+pub fn hooks() -> &'static [Hook] {
+    match vm::kernel().as_deref() {
+        Some("5.10") => &[Hook::Tc],
+        _ => &[Hook::Tc, Hook::Xdp],
+    }
+}
+
 pub struct VethPair {
     /// Temporary directory containing the bpffs mount point.
     directory: tempfile::TempDir,

@@ -59,9 +59,19 @@ impl Suite {
     /// # Errors
     /// Fails if none of the configured apt sources provides a Debian-signed copy of the suite.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
+        let architecture = exec::capture(Command::new("dpkg").arg("--print-architecture"))?;
+        Self::open_for(workspace, name, architecture.trim())
+    }
+
+    /// Like [`Self::open`], for the packages of any architecture.
+    pub(super) fn open_for(
+        workspace: &Workspace,
+        name: &str,
+        architecture: &str,
+    ) -> anyhow::Result<Self> {
         let mut reasons = String::new();
         for archive in archives(&index_uris()?, ArchiveKind::Main) {
-            match Self::from_archive(workspace, &archive, name) {
+            match Self::from_archive(workspace, &archive, name, architecture) {
                 Ok(suite) => return Ok(suite),
                 Err(error) => reasons.push_str(&format!("\n{archive}: {error:#}")),
             }
@@ -71,15 +81,18 @@ impl Suite {
         )
     }
 
-    fn from_archive(workspace: &Workspace, archive: &str, name: &str) -> anyhow::Result<Self> {
-        let architecture = exec::capture(Command::new("dpkg").arg("--print-architecture"))?;
-        let architecture = architecture.trim().to_owned();
-        let folder = workspace.target.join("apt").join(name);
+    fn from_archive(
+        workspace: &Workspace,
+        archive: &str,
+        name: &str,
+        architecture: &str,
+    ) -> anyhow::Result<Self> {
+        let folder = workspace.target.join(format!("apt/{name}-{architecture}"));
         for subpath in ["lists/partial", "cache/archives/partial"] {
             files::create_dir(&folder.join(subpath))?;
         }
         let mut sources = source_line(archive, name);
-        let mut configuration = configuration(&folder.display().to_string(), &architecture);
+        let mut configuration = configuration(&folder.display().to_string(), architecture);
         // experimental is only an overlay on sid, and apt does not use it by default.
         if name == "experimental" {
             sources += &source_line(archive, "sid");
@@ -89,7 +102,7 @@ impl Suite {
         files::write(&folder.join("apt.conf"), configuration)?;
         let suite = Self {
             folder,
-            architecture,
+            architecture: architecture.to_owned(),
         };
         // Without -eany, a list that cannot be fetched would only be a warning.
         let update = ["-eany", "-opkgCacheFile::Generate=false", "update"];
@@ -186,6 +199,8 @@ Dir::Cache "{folder}/cache";
 // Container images disable these caches, which adds seconds to every call.
 Dir::Cache::pkgcache "pkgcache.bin";
 Dir::Cache::srcpkgcache "srcpkgcache.bin";
+#clear APT::Architectures;
+APT::Architecture "{architecture}";
 APT::Architectures "{architecture}";
 // apt's default sandbox user may not have access to this directory.
 APT::Sandbox::User "root";

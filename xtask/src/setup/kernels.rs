@@ -1,5 +1,5 @@
-//! Downloads the Debian 12 stock and backports kernels for the test VMs. Each is unpacked under the
-//! target directory along with a static busybox.
+//! Downloads Debian's kernels for the test VMs. Each is unpacked under the target directory
+//! along with a static busybox.
 //!
 //! Only the modules that a node needs are kept.
 
@@ -10,15 +10,29 @@ use std::{
 };
 
 use anyhow::bail;
-use clap::ValueEnum as _;
 
 use super::{archive::Suite, cached_folder::CachedFolder, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// Increment this to invalidate the directories that an older xtask has cached.
 const CACHE_VERSION: u32 = 2;
-/// The metapackage that pulls in a release's latest kernel.
-const METAPACKAGE: &str = "linux-image-amd64";
+/// The directory of [`UnpackedKernel::root`].
+const ROOT: &str = "root";
+/// The programs that the guest's scripts and a lab run.
+const ROOT_PACKAGES: [&str; 12] = [
+    "busybox-static",
+    "coreutils",
+    "dash",
+    "ethtool",
+    "iproute2",
+    "iputils-ping",
+    "kmod",
+    "mount",
+    "openvswitch-switch",
+    "ovn-central",
+    "ovn-host",
+    "util-linux",
+];
 /// The module directories needed for a node's network and the VM's file systems.
 const MODULE_DIRS: [&str; 10] = [
     "arch",
@@ -51,13 +65,31 @@ pub(crate) enum Kernel {
     /// Debian 13's kernel backported to Debian 12, which supports TCX
     #[value(name = "6.12")]
     V6_12,
+    /// Debian 11's kernel, the nearest below OpenShift's 5.14. It runs only some tests
+    #[value(name = "5.10")]
+    V5_10,
+    /// Debian 13's kernel for arm64, with 16 KiB pages. It runs a cross-compiled agent in DPU mode
+    #[value(name = "6.12-arm64")]
+    Arm64,
 }
 
 impl Kernel {
+    /// The kernels that run all tests. The others are downloaded and run only when named.
+    pub(crate) const DEFAULT: [Self; 2] = [Self::V6_1, Self::V6_12];
+
+    fn architecture(self) -> &'static str {
+        match self {
+            Self::Arm64 => "arm64",
+            _ => "amd64",
+        }
+    }
+
     fn suite(self) -> &'static str {
         match self {
             Self::V6_1 => "bookworm",
             Self::V6_12 => "bookworm-backports",
+            Self::V5_10 => "bullseye",
+            Self::Arm64 => "trixie",
         }
     }
 }
@@ -67,6 +99,8 @@ impl fmt::Display for Kernel {
         f.pad(match self {
             Self::V6_1 => "6.1",
             Self::V6_12 => "6.12",
+            Self::V5_10 => "5.10",
+            Self::Arm64 => "6.12-arm64",
         })
     }
 }
@@ -77,12 +111,17 @@ pub(crate) struct UnpackedKernel {
     pub(crate) folder: PathBuf,
     /// The kernel release, as `uname -r` prints it.
     pub(crate) release: String,
+    /// The programs of a guest that cannot run those of the host.
+    pub(crate) root: Option<PathBuf>,
 }
 
 /// Fetches and unpacks a kernel if it is missing.
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<UnpackedKernel> {
     // Make sure that depmod and QEMU are installed.
     trees::VM_TOOLS.ensure(workspace)?;
+    if kernel == Kernel::Arm64 {
+        trees::ARM64_VM_TOOLS.ensure(workspace)?;
+    }
     let cache = cache(workspace, kernel);
     let description = format!("a {kernel} kernel for virtual machines");
     cache.ensure(workspace, &description, |folder, step| {
@@ -90,12 +129,17 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     })?;
     let folder = cache.folder;
     let release = files::read(&folder.join("release"))?;
-    Ok(UnpackedKernel { folder, release })
+    let root = (kernel == Kernel::Arm64).then(|| folder.join(ROOT));
+    Ok(UnpackedKernel {
+        folder,
+        release,
+        root,
+    })
 }
 
 /// Returns a description for `setup --check` if a kernel is missing.
 pub(super) fn describe_if_missing(workspace: &Workspace) -> Option<&'static str> {
-    let all_exist = Kernel::value_variants()
+    let all_exist = Kernel::DEFAULT
         .iter()
         .all(|&kernel| cache(workspace, kernel).is_current());
     if all_exist {
@@ -119,19 +163,33 @@ fn fetch_and_unpack(
     step: &Step,
 ) -> anyhow::Result<()> {
     let unpacked = destination.join("packages");
-    // The metapackage has the same name in both suites, but busybox isn't in backports and must
-    // come from the base suite.
-    let suite = Suite::open(workspace, kernel.suite())?;
-    let image_package = suite.resolve_metapackage(METAPACKAGE)?;
+    let suite = Suite::open_for(workspace, kernel.suite(), kernel.architecture())?;
+    let image_package = match kernel {
+        // Later builds of 5.10 allow reads of uninitialised stack, which older DPU images do not.
+        Kernel::V5_10 => "linux-image-5.10.0-30-amd64".to_owned(),
+        Kernel::V6_1 | Kernel::V6_12 => suite.resolve_metapackage("linux-image-amd64")?,
+        Kernel::Arm64 => suite.resolve_metapackage("linux-image-arm64-16k")?,
+    };
     suite.unpack(&[&image_package], &unpacked, step)?;
+    if kernel == Kernel::Arm64 {
+        let root = destination.join(ROOT);
+        suite.unpack(&ROOT_PACKAGES, &root, step)?;
+        for folder in trees::UNUSED_FOLDERS {
+            files::remove_dir(&root.join(folder))?;
+        }
+    }
+    // This busybox also runs on the host, and backports has none.
     let base_suite = match kernel {
         Kernel::V6_1 => suite,
-        Kernel::V6_12 => Suite::open(workspace, Kernel::V6_1.suite())?,
+        _ => Suite::open(workspace, Kernel::V6_1.suite())?,
     };
     base_suite.unpack(&["busybox-static"], &unpacked, step)?;
     files::rename(&unpacked.join("bin/busybox"), &destination.join("busybox"))?;
 
-    let module_dirs: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
+    let module_dirs: Vec<_> = ["lib/modules", "usr/lib/modules"]
+        .iter()
+        .flat_map(|dir| files::list(&unpacked.join(dir)))
+        .collect();
     let [modules] = module_dirs.as_slice() else {
         bail!(
             "expected modules for one kernel in {image_package}, but found {} kernels",

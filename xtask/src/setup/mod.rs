@@ -16,7 +16,6 @@ mod wrappers;
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use clap::ValueEnum as _;
 
 use crate::workspace::Workspace;
 
@@ -51,7 +50,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         for tree in trees::FOR_SETUP {
             tree.ensure(workspace)?;
         }
-        for &kernel in kernels::Kernel::value_variants() {
+        for kernel in kernels::Kernel::DEFAULT {
             kernels::ensure(workspace, kernel)?;
         }
     }

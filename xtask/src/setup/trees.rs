@@ -12,7 +12,7 @@ use crate::{exec, files, workspace::Workspace};
 const CACHE_VERSION: u32 = 4;
 /// Directories that are deleted after unpacking. They are half of a tree's size, and are never
 /// read.
-const UNUSED_FOLDERS: [&str; 7] = [
+pub(super) const UNUSED_FOLDERS: [&str; 7] = [
     "usr/lib/x86_64-linux-gnu/perl",
     "usr/share/doc",
     "usr/share/i18n",
@@ -128,6 +128,15 @@ pub(crate) const VM_TOOLS: Tree = Tree {
     suite: "trixie",
     packages: &["qemu-system-x86", "kmod", "xz-utils"],
     programs: &["depmod", "modprobe", "qemu-system-x86_64", "unxz"],
+};
+
+/// The emulator for arm64 machines.
+pub(super) const ARM64_VM_TOOLS: Tree = Tree {
+    name: "arm64-machines",
+    description: "QEMU for arm64 machines",
+    packages: &["qemu-system-arm"],
+    programs: &["qemu-system-aarch64"],
+    ..VM_TOOLS
 };
 
 /// The emulator for arm64 programs.

@@ -148,7 +148,9 @@ fn loader_command(loader: &str, library_dirs: &[String], program: &str) -> Strin
 fn exported_variables(program: &str) -> &'static str {
     match program {
         "openssl" => "export OPENSSL_CONF=\"${OPENSSL_CONF:-$tree/etc/ssl/openssl.cnf}\"\n",
-        "qemu-system-x86_64" => "export QEMU_MODULE_DIR=\"$tree/usr/lib/x86_64-linux-gnu/qemu\"\n",
+        "qemu-system-aarch64" | "qemu-system-x86_64" => {
+            "export QEMU_MODULE_DIR=\"$tree/usr/lib/x86_64-linux-gnu/qemu\"\n"
+        }
         "rpm" | "rpmbuild" => {
             "export RPM_CONFIGDIR=\"$tree/usr/lib/rpm\" MAGIC=\"$tree/usr/lib/file/magic.mgc\"\n"
         }

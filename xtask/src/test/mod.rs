@@ -16,7 +16,6 @@ use std::{
 };
 
 use anyhow::ensure;
-use clap::ValueEnum as _;
 
 use self::{runner::Runner, selection::Selection, summary::TierResult};
 use crate::{
@@ -43,8 +42,8 @@ pub(crate) struct Args {
     /// Run only these tiers [default: unit, doc, pure, and with root also kernel and smoke]
     #[arg(long, value_enum, value_delimiter = ',')]
     tier: Vec<Tier>,
-    /// Run every tier, on every OVN and kernel, and the classifier on arm64. This installs a second
-    /// compiler and emulates virtual machines
+    /// Run every tier, on every OVN and on Linux 6.1 and 6.12, and the classifier on arm64. This
+    /// installs a second compiler and emulates virtual machines
     #[arg(long, conflicts_with = "tier")]
     all_tiers: bool,
     /// Run only tests whose name contains this text. Without --tier, this searches all lab tests
@@ -70,7 +69,13 @@ impl Args {
             // Each of these repeats a test that runs on the default OVN.
             Tier::Lab => &["ovn_newest::", "_on_newest_ovn"],
             // These are slow to emulate, and the lab tier tests the same features.
-            Tier::Vm => &["costs::", "shared_lookup::", "twins::", "during_flow_churn"],
+            Tier::Vm => &[
+                "costs::",
+                "dpu::",
+                "shared_lookup::",
+                "twins::",
+                "during_flow_churn",
+            ],
             _ => &[],
         }
     }
@@ -174,7 +179,7 @@ fn run_tiers(
 fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Result<Machines> {
     // The oldest kernel differs most from the host's, which the kernel tier covers.
     let kernels = if args.all_tiers {
-        Kernel::value_variants()
+        Kernel::DEFAULT.as_slice()
     } else {
         &[Kernel::V6_1]
     };

@@ -8,6 +8,11 @@ export TMPDIR=/run/tmp NEIGHSTEER_VM="$KERNEL" CARGO_TARGET_DIR="$TARGET" PROPTE
 export NEIGHSTEER_LAB_SECONDS="$LAB_SECONDS"
 # The VM has a copy of the newest OVN, but not of the default version.
 export NEIGHSTEER_LAB_OVN=newest
+case $KERNEL in
+# Before Linux 5.11, eBPF maps count as locked memory.
+5.10) ulimit -l unlimited ;;
+*-arm64) export PATH=/usr/bin:/usr/sbin NEIGHSTEER_TREES=/run/trees NEIGHSTEER_LAB_OVN=25.03 ;;
+esac
 
 release=$(uname -r)
 mkdir -p /lib/modules
@@ -27,9 +32,8 @@ kernel_*) mount --bind /dev/null /sys/kernel/btf/vmlinux ;;
 *) while IFS=. read -r seconds _ </proc/uptime && [ "$seconds" -le 10 ]; do sleep 0.5; done ;;
 esac
 
-results=/dev/ttyS1
-stty -F "$results" raw -echo
-exec 3>"$results"
+stty -F "$RESULTS" raw -echo
+exec 3>"$RESULTS"
 cd "$TESTS" || exit
 eval "$COMMAND" </dev/null >&3 2>&1
 echo "[end] $?" >&3

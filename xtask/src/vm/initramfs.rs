@@ -36,7 +36,11 @@ pub(super) fn write(
         files::create_dir(&staging_dir.join(subfolder))?;
     }
     let busybox = kernel.folder.join("busybox");
-    files::copy(&busybox, &staging_dir.join("bin/busybox"))?;
+    let guest_busybox = match &kernel.root {
+        Some(root) => &root.join("usr/bin/busybox"),
+        None => &busybox,
+    };
+    files::copy(guest_busybox, &staging_dir.join("bin/busybox"))?;
     for (name, source) in copies {
         files::copy_dir(source, &staging_dir.join("copies").join(name))?;
     }

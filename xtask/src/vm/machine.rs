@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use super::initramfs;
+use super::{initramfs, selection::AGENT_TEST_BINARY};
 use crate::{
     exec,
     harness::{Counts, OutputParser},
@@ -16,8 +16,6 @@ use crate::{
     workspace::Workspace,
 };
 
-/// The test binary that runs an agent on a lab.
-const AGENT_TEST_BINARY: &str = "vm_agent";
 /// The number of vCPUs, which is also the number of test threads for most jobs.
 const PROCESSORS: &str = "2";
 /// Emulates all vCPUs in one thread. With a thread each, one vCPU can run code that another has
@@ -26,6 +24,8 @@ const ACCELERATOR: &str = "tcg,thread=single";
 /// The emulated CPU. `erms` and `fsrm` are off because they make the kernel use `rep movsb`, which
 /// is emulated byte by byte. `la57` would add a page table level.
 const CPU_MODEL: &str = "max,-erms,-fsrm,-la57";
+/// The emulated arm64 CPU. It has all page sizes, and no pointer authentication, which is slow.
+const ARM64_CPU_MODEL: &str = "neoverse-n1";
 /// Advances the guest clock by 1 ns per instruction, and in real time while idle. Otherwise tests
 /// would mistake emulation overhead and host load for agent latency.
 const ICOUNT_OPTIONS: &str = "shift=0";
@@ -46,7 +46,7 @@ const TAIL_LINES: usize = 40;
 /// - `nokaslr`, `norandmaps`: translating code again at randomised addresses
 /// - `cryptomgr.notests`: cipher self-tests
 /// - `loglevel`: serial output below warning level
-const KERNEL_COMMAND_LINE: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr \
+const KERNEL_COMMAND_LINE: &str = "panic=-1 oops=panic mitigations=off nokaslr \
     no_timer_check tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps \
     cryptomgr.notests loglevel=5";
 
@@ -70,9 +70,9 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Creates a job that runs a test binary with an optional name filter, except for the tests whose
+    /// Creates a job that runs a test binary with optional name filters, except for the tests whose
     /// name contains one of `left_out`.
-    pub(super) fn for_test(name: &str, filter: Option<&str>, left_out: &[&str]) -> Self {
+    pub(super) fn for_test(name: &str, filters: &[&str], left_out: &[&str]) -> Self {
         let has_agent = name == AGENT_TEST_BINARY;
         let threads = if has_agent { "1" } else { PROCESSORS };
         let arguments = [
@@ -88,7 +88,7 @@ impl Job {
             program: format!("deps/{name}"),
             arguments: arguments
                 .into_iter()
-                .chain(filter)
+                .chain(filters.iter().copied())
                 .map(str::to_owned)
                 .chain(left_out.iter().map(|name| format!("--skip={name}")))
                 .collect(),
@@ -145,7 +145,9 @@ impl Machine {
         let share = folder.join("share");
         // The releases whose unpacked packages are copied into the VM. Debian bookworm provides
         // the network tools, and sid the newest OVN.
-        let debian_releases: &[&str] = if job.has_agent {
+        let debian_releases: &[&str] = if unpacked.root.is_some() {
+            &[]
+        } else if job.has_agent {
             &["bookworm", "sid"]
         } else {
             &["bookworm"]
@@ -162,6 +164,7 @@ impl Machine {
             ("TESTS", path_text(&workspace.root.join("tests"))),
             // `PATH` starts with the directories that `.cargo/run` has added.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
+            ("RESULTS", format!("/dev/{}1", serial_port_prefix(kernel))),
             ("SEED", seed.to_string()),
             (
                 "LAB_SECONDS",
@@ -176,6 +179,7 @@ impl Machine {
             .iter()
             .map(|release| (*release, workspace.target.join("trees").join(release)))
             .chain([("share", share)])
+            .chain(unpacked.root.clone().map(|root| ("root", root)))
             .collect();
         let vm_dir = folder.join(&name);
         let archive = vm_dir.join("initramfs.cpio");
@@ -190,7 +194,7 @@ impl Machine {
         Ok(Self {
             name,
             has_agent: job.has_agent,
-            qemu: qemu_command(&unpacked.folder.join("image"), &archive, &log, nice),
+            qemu: qemu_command(kernel, &unpacked.folder.join("image"), &archive, &log, nice),
             log,
         })
     }
@@ -227,22 +231,35 @@ impl Machine {
     }
 }
 
-fn qemu_command(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
+fn serial_port_prefix(kernel: Kernel) -> &'static str {
+    match kernel {
+        Kernel::Arm64 => "ttyAMA",
+        _ => "ttyS",
+    }
+}
+
+fn qemu_command(kernel: Kernel, image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
+    let (qemu, board, cpu) = match kernel {
+        Kernel::Arm64 => ("qemu-system-aarch64", "virt", ARM64_CPU_MODEL),
+        _ => ("qemu-system-x86_64", "pc", CPU_MODEL),
+    };
+    let console = serial_port_prefix(kernel);
+    let command_line = format!("console={console}0 {KERNEL_COMMAND_LINE}");
     // Terminate QEMU when this process exits for any reason.
     let mut command = Command::new("setpriv");
     command
         .args(["--pdeathsig", "TERM", "--", "nice", "-n", nice])
-        .args(["timeout", TIMEOUT_SECONDS, "qemu-system-x86_64"])
+        .args(["timeout", TIMEOUT_SECONDS, qemu, "-machine", board])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
         .args(["-display", "none", "-m", &MEMORY_MIB.to_string()])
         // Always emulate, since /dev/kvm can be present but unusable.
-        .args(["-accel", ACCELERATOR, "-cpu", CPU_MODEL, "-smp", PROCESSORS])
+        .args(["-accel", ACCELERATOR, "-cpu", cpu, "-smp", PROCESSORS])
         .args(["-icount", ICOUNT_OPTIONS])
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
         .arg(initramfs)
-        .args(["-append", KERNEL_COMMAND_LINE, "-virtfs"])
+        .args(["-append", &command_line, "-virtfs"])
         .arg("local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap")
         .arg("-serial")
         .arg(format!("file:{}", log.display()))

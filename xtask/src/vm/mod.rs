@@ -7,6 +7,7 @@
 mod initramfs;
 mod machine;
 mod programs;
+mod selection;
 
 use std::{
     fs::{self, File},
@@ -14,14 +15,17 @@ use std::{
     panic,
     path::PathBuf,
     process::ExitCode,
+    slice,
     sync::{Mutex, PoisonError},
     thread,
 };
 
 use anyhow::ensure;
-use clap::ValueEnum as _;
 
-use self::machine::{Job, MEMORY_MIB, Machine};
+use self::{
+    machine::{Job, MEMORY_MIB, Machine},
+    selection::AGENT_TEST_BINARY,
+};
 use crate::{
     build_ebpf, files,
     harness::{self, Counts},
@@ -36,8 +40,8 @@ const QEMU_OVERHEAD_MIB: usize = 512;
 pub(crate) enum Subcommand {
     /// Run the kernel tests on other kernels, in parallel if resources allow
     Run {
-        /// Run only these kernels
-        #[arg(long, value_enum, value_delimiter = ',')]
+        /// The kernels to boot
+        #[arg(long, value_enum, value_delimiter = ',', default_values_t = Kernel::DEFAULT)]
         kernel: Vec<Kernel>,
         /// Run only these test binaries
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -72,17 +76,16 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
             test,
             filter,
         } => {
-            let kernels = if kernel.is_empty() {
-                Kernel::value_variants()
-            } else {
-                kernel.as_slice()
-            };
             let machines =
-                Machines::prepare(workspace, kernels, test, filter.as_deref(), seed, &[])?;
+                Machines::prepare(workspace, kernel, test, filter.as_deref(), seed, &[])?;
             ensure!(!machines.pending.is_empty(), "no matching tests");
             Ok(harness::report_totals(machines.run()?))
         }
         Subcommand::Twins { kernel, options } => {
+            ensure!(
+                *kernel != Kernel::Arm64,
+                "the twin labs need an x86-64 kernel"
+            );
             let (dir, _lock) = fetch_ovn_and_lock_dir(workspace)?;
             programs::stage_lab(workspace, &dir.join("share"))?;
             let counts =
@@ -125,16 +128,32 @@ impl Machines {
         left_out: &[&str],
     ) -> anyhow::Result<Self> {
         let (dir, lock) = fetch_ovn_and_lock_dir(workspace)?;
-        let mut tests = programs::stage_tests(workspace, tests, &dir.join("share"))?;
+        let mut native_tests = Vec::new();
+        if kernels != [Kernel::Arm64] {
+            native_tests = programs::stage_tests(workspace, tests, &dir.join("share"))?;
+        }
         if let Some(filter) = filter {
-            tests.retain(|test| programs::has_test(&dir.join("share"), test, filter));
+            native_tests.retain(|test| programs::has_test(&dir.join("share"), test, filter));
         }
         let mut machines = Vec::new();
-        for kernel in kernels {
+        for &kernel in kernels {
+            let (dir, binaries) = if kernel != Kernel::Arm64 {
+                (dir.clone(), native_tests.clone())
+            } else if tests.is_empty() || tests.iter().any(|test| test == AGENT_TEST_BINARY) {
+                let dir = dir.join("arm64");
+                programs::stage_arm64_test(workspace, AGENT_TEST_BINARY, &dir.join("share"))?;
+                (dir, vec![AGENT_TEST_BINARY.to_owned()])
+            } else {
+                continue;
+            };
             // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
-            for test in &tests {
-                let job = Job::for_test(test, filter, left_out);
-                machines.push(Machine::prepare(workspace, *kernel, &dir, seed, &job)?);
+            for binary in &binaries {
+                let Some(usual) = selection::filters(kernel, binary) else {
+                    continue;
+                };
+                let filters = filter.as_ref().map_or(usual, slice::from_ref);
+                let job = Job::for_test(binary, filters, left_out);
+                machines.push(Machine::prepare(workspace, kernel, &dir, seed, &job)?);
             }
         }
         // The longest jobs start first, so that none of them runs alone at the end.

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use serde::Deserialize;
 
 use crate::{
-    exec, files,
+    arm64, exec, files,
     harness::Tier,
     lab, progress,
     workspace::{Target, Workspace},
@@ -56,14 +56,9 @@ pub(super) fn stage_tests(
     // Tests look for the agent relative to their own executable.
     copy_agent(workspace, share)?;
     let mut names = Vec::new();
-    for line in output.lines() {
-        let Ok(artifact) = serde_json::from_str::<Artifact>(line) else {
-            continue;
-        };
-        if runs_in_vm(&artifact.target)
-            && let Some(program) = artifact.executable
-        {
-            let name = artifact.target.name;
+    for (target, program) in executables(&output) {
+        if runs_in_vm(&target) {
+            let name = target.name;
             files::copy_stripped("strip", &program, &share.join("deps").join(&name))?;
             names.push(name);
         }
@@ -71,6 +66,37 @@ pub(super) fn stage_tests(
     names.sort();
     step.done();
     Ok(names)
+}
+
+/// Like [`stage_tests`], but cross-compiles the agent and one test binary for arm64.
+pub(super) fn stage_arm64_test(
+    workspace: &Workspace,
+    test: &str,
+    share: &Path,
+) -> anyhow::Result<()> {
+    let mut cargo = arm64::build_command(workspace)?;
+    let step = progress::step("building the agent and its VM tests for arm64");
+    cargo
+        .args(["--package=neighsteer", "--package=neighsteer-tests"])
+        .args(["--quiet", "--message-format=json-render-diagnostics"])
+        .args(["--bin", AGENT, "--test", test]);
+    for (target, program) in executables(&exec::capture(&mut cargo)?) {
+        if target.name == AGENT {
+            files::copy_stripped(arm64::STRIP, &program, &share.join(AGENT))?;
+        } else if target.name == test {
+            files::copy_stripped(arm64::STRIP, &program, &share.join("deps").join(test))?;
+        }
+    }
+    step.done();
+    Ok(())
+}
+
+/// Lists the programs in cargo's JSON output.
+fn executables(output: &str) -> impl Iterator<Item = (Target, PathBuf)> {
+    output.lines().filter_map(|line| {
+        let artifact: Artifact = serde_json::from_str(line).ok()?;
+        Some((artifact.target, artifact.executable?))
+    })
 }
 
 /// Builds the lab binary and the agent, and writes stripped copies to `share`.

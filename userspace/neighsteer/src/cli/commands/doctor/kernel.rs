@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The oldest Linux version that the tests run on.
-const OLDEST_TESTED: (u32, u32) = (6, 1);
+const OLDEST_TESTED: (u32, u32) = (5, 10);
 
 pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
     check_release(report, &load::kernel_release(), load::has_tcx());

@@ -149,7 +149,12 @@ fn steering_verdict_depends_on_flow_owner() {
 fn tcx_support_does_not_follow_from_kernel_release() {
     for (release, has_tcx, found) in [
         ("6.1.0", false, "6.1.0: clsact instead of TCX"),
-        ("5.14.0", true, "5.14.0: TCX; older than any tested kernel"),
+        ("5.14.0", true, "5.14.0: TCX"),
+        (
+            "5.4.0",
+            false,
+            "5.4.0: clsact instead of TCX; older than any tested kernel",
+        ),
         ("6.12.9", true, "6.12.9: TCX"),
     ] {
         let mut report = Report::default();
