@@ -125,6 +125,13 @@ fn bundle_of_0_5_0_without_meters_or_with_half_its_northbound_rows_is_not_judged
 fn bundles_of_releases_open_with_their_findings() {
     for (name, command, code, finding) in [
         ("format-1", "incidents", EXIT_FAULT, "address-disputed"),
+        ("0.1.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.2.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.2.0-no-answer", "incidents", EXIT_FAULT, "172.18.7.7"),
+        ("0.3.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.3.0-no-answer", "incidents", EXIT_FAULT, "172.18.7.7"),
+        ("0.4.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.4.0-no-answer", "incidents", EXIT_FAULT, "172.18.7.7"),
         (
             "0.5.0-masquerade-binding-missing",
             "why default 172.18.0.1",
