@@ -15,6 +15,8 @@ mod table_sizes;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use self::{bridges::ExpectedSteering, report::Report};
 use crate::cli::args::agent::AgentSettings;
 use crate::{
@@ -36,6 +38,10 @@ use crate::{
     rows::Database,
 };
 
+/// Delay before an error in the flows is checked again. ovnkube-node writes a new network's flows
+/// shortly after its port appears.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
 /// The flags of `neighsteer doctor`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
@@ -55,7 +61,16 @@ pub struct DoctorArgs {
 /// Runs all checks, continuing past failures. Returns [`Finding::Found`] if any of them reported an
 /// error.
 pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let settings = &args.settings;
+    let mut report = check_all(&args.settings).await?;
+    if report.has_flow_errors() {
+        tokio::time::sleep(SETTLE_TIME).await;
+        report = check_all(&args.settings).await?;
+    }
+    report.print(output)?;
+    Ok(Finding::found_if(report.has_errors()))
+}
+
+async fn check_all(settings: &AgentSettings) -> anyhow::Result<Report> {
     let connection = settings.connection.parse(live::TIMEOUT)?;
     let mut report = Report::default();
     let config = check_flags(&mut report, settings);
@@ -87,8 +102,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
         }
     }
     running_agent::check(&mut report, &status_reply, settings);
-    report.print(output)?;
-    Ok(Finding::found_if(report.has_errors()))
+    Ok(report)
 }
 
 /// Validates the agent's settings, then reports the node mode and whether steering is enabled.

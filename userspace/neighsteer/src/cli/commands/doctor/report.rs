@@ -66,6 +66,12 @@ impl Report {
         });
     }
 
+    pub(super) fn has_flow_errors(&self) -> bool {
+        self.checks
+            .iter()
+            .any(|result| result.verdict == Verdict::Error && result.check.starts_with("flows on "))
+    }
+
     /// Whether `found` contains the text of an earlier warning or error.
     pub(super) fn already_reported(&self, found: &str) -> bool {
         self.checks
