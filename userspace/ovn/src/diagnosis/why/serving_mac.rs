@@ -49,6 +49,31 @@ impl MacsToKeep {
         serving.chain([original]).find(|mac| repliers.contains(mac))
     }
 
+    /// If `mac` is kept only because it used to serve, returns the replier that it takes the
+    /// traffic from.
+    #[must_use]
+    pub fn overruled_by(&self, mac: Mac, repliers: &[Mac]) -> Option<Mac> {
+        let mut silent = self
+            .routers
+            .iter()
+            .copied()
+            .filter(|other| self.record.silent.contains(other));
+        silent.find(|other| {
+            self.record.previous == Some(mac) && *other != mac && repliers.contains(other)
+        })
+    }
+
+    /// Keeps only `overruled`, because the MAC that was tried in its place is silent too. Returns
+    /// the note that says so.
+    pub fn give_back(&mut self, tried: Mac, overruled: Mac) -> Check {
+        self.routers = vec![overruled];
+        self.record.previous = Some(overruled);
+        Part::Probe.note(format!(
+            "{tried} served this node's traffic until the MAC changed, but now answers no packets \
+             either, so the probe has given the traffic back to {overruled}"
+        ))
+    }
+
     /// Builds the note for a probe that has ended with `mac` because that MAC serves.
     #[must_use]
     pub fn note(&self, mac: Mac) -> Option<Check> {

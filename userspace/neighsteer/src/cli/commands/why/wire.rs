@@ -50,6 +50,10 @@ const READS_WITH_PROMPT_CONTROLLER: usize = 1;
 /// How often to repeat the request for routers and a host that have not left a dead MAC. The reply
 /// may be unable to reach them.
 const MAX_REPAIR_REQUESTS: usize = 3;
+/// How long to wait for traffic that shows whether a previous MAC still serves.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Delay between two requests to the agent in that time.
+const TRIAL_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
 
@@ -211,6 +215,7 @@ impl Examiner<'_> {
         }
 
         running::report_probe(self.data_source, probe_report).await;
+        self.check_previous_mac(&mut prober, &mut result).await?;
         let is_restored = self.restore_rows(&prober, &result).await?;
         result.restore_failed = !is_restored;
         result.host_change = prober.host_entry.change_note(&result.macs);
@@ -271,6 +276,34 @@ impl Examiner<'_> {
             confirmed,
             serving_note: confirmed.and_then(|confirmed| prober.kept.note(confirmed.mac)),
         })
+    }
+
+    /// Gives the traffic back if the probe has moved it to a previous MAC that is silent too. A new
+    /// gateway may only be slow to forward, and nothing else would return the routers to it.
+    async fn check_previous_mac(
+        &self,
+        prober: &mut Prober<'_>,
+        result: &mut ProbeResult,
+    ) -> io::Result<()> {
+        let Some(confirmed) = &mut result.confirmed else {
+            return Ok(());
+        };
+        let tried = confirmed.mac;
+        let Some(overruled) = prober.kept.overruled_by(tried, &result.macs) else {
+            return Ok(());
+        };
+        let deadline = Instant::now() + TRIAL_TIMEOUT;
+        while Instant::now() < deadline {
+            let record = running::record(self.data_source, self.group, result.neighbour).await;
+            if record.silent.contains(&tried) && !record.never_answered.contains(&tried) {
+                result.serving_note = Some(prober.kept.give_back(tried, overruled));
+                confirmed.mac = overruled;
+                prober.unicast(overruled)?;
+                break;
+            }
+            sleep(TRIAL_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Resends the unicast request to the confirmed MAC for as long as any row points at another
