@@ -324,7 +324,8 @@ fn check_stale_mac_incident(mode: Mode, networks_with_row: &[u16]) {
     peer.set_mac(MAC_B).unwrap();
     let expected = [(format!("old-mac {address}"), "--heal")];
     let [incident] = provoke_incidents(&rig, expected, || {
-        send(&rig, &[arp_reply(MAC_B, address, BRIDGE_MAC, NODE_IPV4)])
+        send(&rig, &[arp_reply(MAC_B, address, BRIDGE_MAC, NODE_IPV4)]);
+        send_from_pod(&rig, Network(1), &[address.into()]);
     });
 
     let networks = ["default", "tenant-1", "tenant-2"];

@@ -62,7 +62,10 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     });
 
     let expected = [format!("old-mac {HOST_IP}")];
-    wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, HOST_IP).wait());
+    wait_for_incidents(&rig, &expected, || {
+        arping(&rig, MAC_B, HOST_IP).wait();
+        crate::faults::send_from_pod(&rig, Network(1), &[HOST_IP.into()]);
+    });
     let address = HOST_IP.to_string();
     let failed_step = |network: &str| failing_why_step(&rig, &[network, &address, "--passive"]);
     assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));

@@ -9,7 +9,10 @@ use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_UNKNOWN},
     failovers::{Client, Machine, PACE, Server},
     frames::{Mac, arp_announcement, unsolicited_advertisement},
-    lab::{AgentProcess, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network},
+    lab::{
+        AgentProcess, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
+        Network,
+    },
     responder::{reply, with_responders},
     tools::run_checked,
 };
@@ -58,6 +61,11 @@ fn assert_why(rig: &Rig, address: IpAddr, code: i32, expected: &str) {
         text.contains(expected) && output.status.code() == Some(code),
         "{text}"
     );
+}
+
+/// Returns the kind of the item with which `status` begins.
+fn worst_kind(rig: &Rig) -> serde_json::Value {
+    rig.query_json(&["status"]).0["health"]["items"][0]["kind"].clone()
 }
 
 fn wait_until_served(clients: &[Client], machine: &Machine) {
@@ -205,6 +213,7 @@ fn gateway_that_forwards_but_ignores_probes_is_not_critical() {
         "has forwarded this node's latest traffic",
     );
     provoke_incidents(&rig, [expected], no_traffic);
+    assert_eq!(worst_kind(&rig), "incident");
     let metrics = get_from_agent(&rig, "/metrics");
     assert!(
         metrics.contains("next_hop_incidents{cause=\"no-answer\"} 0"),
@@ -262,4 +271,61 @@ fn node_address_on_the_uplink_is_named_by_status_doctor_and_why() {
             "{output:?}"
         );
     }
+}
+
+/// A machine announces the gateway's address and drops the node's UDP queries. Either it is a new
+/// gateway that forwards later, or the former gateway still serves.
+fn check_silent_new_gateway(gateway: IpAddr, remote: &str, is_failover: bool) {
+    let (rig, _agent) = start(&[]);
+    let remote = [remote.parse().unwrap()];
+    let length = if gateway.is_ipv4() { 16 } else { 64 };
+    let command = format!("addr del {gateway}/{length} dev {EXTERNAL_INTERFACE}\n");
+    rig.lab.external_netns().ip(&command).unwrap();
+    let [former, new] = [1, 2].map(|number| Machine::start(&rig.lab, number, &remote));
+    former.claim(&[gateway]);
+    send(&rig, &[announcement(former.mac(), gateway)]);
+    let clients = [Client::queries(
+        &rig.lab.pod_netns(Network(1)),
+        &remote,
+        PACE,
+    )];
+    wait_until_served(&clients, &former);
+    wait_for_counter_reading(&rig, 3);
+
+    new.set_hung(true);
+    new.claim(&[gateway]);
+    send(&rig, &[announcement(new.mac(), gateway)]);
+    let text = format!("which served this node's traffic, to {}", new.mac());
+    provoke_incidents(
+        &rig,
+        [(format!("silent-host {gateway}"), &*text)],
+        no_traffic,
+    );
+    assert_eq!(worst_kind(&rig), "critical-incident");
+
+    former.set_hung(is_failover);
+    let (holder, note) = if is_failover {
+        (&new, "given the traffic back to")
+    } else {
+        (&former, "sent only to")
+    };
+    assert_why(
+        &rig,
+        remote[0],
+        EXIT_FAULT,
+        &format!("{note} {}", holder.mac()),
+    );
+    holder.set_hung(false);
+    wait_until_served(&clients, holder);
+}
+
+#[test]
+fn machine_that_drops_the_gateways_udp_traffic_is_critical() {
+    check_silent_new_gateway(GATEWAY_IPV4.into(), "192.0.2.1", false);
+}
+
+#[test]
+fn why_leaves_routers_with_a_new_gateway_that_does_not_forward_yet() {
+    check_silent_new_gateway(GATEWAY_IPV4.into(), "192.0.2.1", true);
+    check_silent_new_gateway(GATEWAY_IPV6.into(), "2001:db8::1", true);
 }

@@ -35,6 +35,15 @@ const CRITICAL_CAUSES: [Cause; 12] = [
     Cause::NotMirrored,
 ];
 
+/// The causes of the alert `NeighsteerNextHopFails`.
+pub(crate) const NEXT_HOP_CAUSES: [Cause; 5] = [
+    Cause::AddressDisputed,
+    Cause::OldMac,
+    Cause::NoAnswer,
+    Cause::AnswerLost,
+    Cause::SilentHost,
+];
+
 impl AgentStatus {
     pub(crate) fn health(&self) -> Health<String> {
         let mut items = problem_items(self);
@@ -152,13 +161,20 @@ fn problem_items(status: &AgentStatus) -> Vec<Item<String>> {
     items.collect()
 }
 
-fn incident_kind(incident: &Incident) -> Kind {
+/// Whether the incident raises the alert `NeighsteerNextHopFails`.
+pub(crate) fn next_hop_fails(incident: &Incident) -> bool {
     let cause = incident.cause();
-    let is_next_hop = incident
-        .figures
-        .as_ref()
-        .is_some_and(|figures| figures.is_next_hop);
-    if CRITICAL_CAUSES.contains(&cause) || (is_next_hop && cause != Cause::SilentHost) {
+    NEXT_HOP_CAUSES.contains(&cause)
+        && incident.figures.as_ref().is_some_and(|figures| {
+            // A silent next hop may be only a dead server behind it, unless its MAC has changed.
+            figures.is_next_hop
+                && !figures.is_forwarding
+                && (cause != Cause::SilentHost || figures.previous_mac.is_some())
+        })
+}
+
+fn incident_kind(incident: &Incident) -> Kind {
+    if CRITICAL_CAUSES.contains(&incident.cause()) || next_hop_fails(incident) {
         Kind::CriticalIncident
     } else {
         Kind::Incident

@@ -2,7 +2,10 @@
 
 use super::{NeighbourMonitor, bridge::Bridge};
 use crate::{
-    agent::api::metrics::{self, Samples},
+    agent::api::{
+        health::{NEXT_HOP_CAUSES, next_hop_fails},
+        metrics::{self, Samples},
+    },
     diagnosis::incidents::Cause,
     gateway::Role,
 };
@@ -19,20 +22,9 @@ impl NeighbourMonitor {
                     .filter(|incident| incident.cause() == cause)
             };
             samples.add(metrics::INCIDENTS, [&name], open_incidents().count() as f64);
-            if matches!(
-                cause,
-                Cause::AddressDisputed
-                    | Cause::OldMac
-                    | Cause::NoAnswer
-                    | Cause::AnswerLost
-                    | Cause::SilentHost
-            ) {
-                let figures = open_incidents().filter_map(|incident| incident.figures.as_ref());
-                // A silent next hop may be only a dead server behind it, unless its MAC has changed.
-                let next_hop_incidents = figures
-                    .filter(|figures| figures.is_next_hop && !figures.is_forwarding)
-                    .filter(|figures| cause != Cause::SilentHost || figures.previous_mac.is_some())
-                    .count();
+            if NEXT_HOP_CAUSES.contains(&cause) {
+                let next_hop_incidents =
+                    open_incidents().filter(|open| next_hop_fails(open)).count();
                 samples.add(
                     metrics::NEXT_HOP_INCIDENTS,
                     [&name],

@@ -219,13 +219,8 @@ impl Neighbour {
 
     /// The MACs whose last reply is less than `RECENT_MS` older than the last duplicate reply.
     fn duplicate_repliers(&self) -> BTreeSet<Mac> {
-        let newest_reply = self
-            .claims
-            .iter()
-            .map(|claim| claim.last_answer)
-            .max()
-            .flatten();
-        let last_duplicate = match (newest_reply, self.duplicate_at) {
+        let replies = self.claims.iter().filter_map(|claim| claim.last_answer);
+        let last_duplicate = match (replies.max(), self.duplicate_at) {
             (Some(replied_at), Some(read_at)) => replied_at.min(read_at),
             _ => Millis::default(),
         };
@@ -454,14 +449,14 @@ impl Neighbour {
                 is_duplicate =
                     both_replied_at_once || was_duplicate || self.has_duplicate_replies(last_read);
             }
-            ReplyPattern::Unsolicited => is_duplicate = self.has_duplicate_replies(last_read),
+            ReplyPattern::SeveralEarlier | ReplyPattern::Unsolicited => {
+                is_duplicate = self.has_duplicate_replies(last_read);
+            }
         }
 
         // Record the changes, and open a dispute if they are too frequent.
-        let mut mac_changes = unsolicited.count.max(reply_changes.count);
-        if is_duplicate {
-            mac_changes = mac_changes.max(1);
-        }
+        let mac_changes = unsolicited.count.max(reply_changes.count);
+        let mac_changes = mac_changes.max(usize::from(is_duplicate));
         let overlaps = [unsolicited, reply_changes]
             .iter()
             .filter(|changes| changes.is_overlap)
@@ -477,6 +472,9 @@ impl Neighbour {
             self.mac_changes.len() >= DISPUTE_CHANGES || self.overlaps.len() >= OVERLAPPING_CHANGES;
         let keeps_changing = mac_changes > 0 && (is_frequent || self.is_disputed(now));
         if is_duplicate || keeps_changing {
+            if replies == ReplyPattern::SeveralEarlier {
+                self.duplicate_at = Some(now);
+            }
             self.open_or_extend_dispute(is_duplicate || is_frequent, now);
         }
 

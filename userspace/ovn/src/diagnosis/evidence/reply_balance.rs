@@ -42,6 +42,9 @@ pub(crate) enum ReplyPattern {
         /// Whether two MACs replied within [`KERNEL_REPLY_MS`].
         both_replied_at_once: bool,
     },
+    /// Several MACs have replied, none more often than it was asked, but not to the last request.
+    /// That request may have been a unicast probe.
+    SeveralEarlier,
     /// The replies arrived while the maps were being read, so the matching requests may appear in
     /// the next reading.
     Early,
@@ -218,6 +221,11 @@ impl OpenRequests {
                 both_replied_at_once: have_replied_together
                     || several_replied_within(KERNEL_REPLY_MS),
             }
+        } else if requests > 1
+            && new_repliers().count() > 1
+            && new_repliers().all(|(claim, _)| claim.new_replies() <= requests)
+        {
+            ReplyPattern::SeveralEarlier
         } else {
             ReplyPattern::Unsolicited
         }

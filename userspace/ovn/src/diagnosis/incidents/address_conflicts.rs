@@ -71,6 +71,8 @@ impl Inspection<'_> {
                     );
                     let macs = self.serving_macs(address, bindings.as_ref(), traffic);
                     finding.diagnosis.what.push_str(&macs.clause());
+                    finding.figures.get_or_insert_default().is_forwarding =
+                        self.all_macs_forward(address, bindings.as_ref(), traffic);
                     findings.push(finding);
                 }
                 Role::NextHop | Role::Neighbor => findings.extend(self.check_old_mac(

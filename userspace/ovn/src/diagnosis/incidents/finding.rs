@@ -65,7 +65,7 @@ pub struct Figures {
     /// For `silent-host`: the MAC that served until the traffic went to the silent one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_mac: Option<Mac>,
-    /// For `no-answer`: whether the next hop still forwards this node's traffic.
+    /// For `no-answer` and `address-disputed`: whether the next hop still forwards the traffic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_forwarding: bool,
 }

@@ -19,6 +19,10 @@ use crate::{
 
 /// Grace period for routers to learn a neighbour's new MAC, in ms.
 const LEARN_TIMEOUT_MS: u64 = 5_000;
+/// Packets to the old MAC within this many ms of a change may be from routers that have since learnt.
+const SWITCHOVER_MS: u64 = 3_000;
+/// An old MAC is no longer in use after this many ms without a packet.
+const IDLE_MS: u64 = 30_000;
 /// A row only counts as newer than a frame if it was written more than this many ms later.
 const ROW_DELAY_MS: i64 = 1_000;
 /// The label used in messages when the host kernel has a stale entry.
@@ -188,14 +192,21 @@ impl Inspection<'_> {
             .iter()
             .map(|(port, _)| self.evidence.describe_network(port))
             .chain(stale_host_or_node.iter().map(|(_, name)| (*name).into()));
-        let destinations = [Some(address), is_next_hop.then(|| all_remote(address))];
-        let is_unused = |old: &Mac| {
-            destinations
+        let is_unused_since = |since| {
+            old_macs
                 .iter()
-                .flatten()
-                .all(|ip| traffic.is_unused((*ip, *old), changed_at))
+                .all(|old| self.is_unused((address, *old), since, traffic))
         };
-        if old_macs.iter().all(is_unused) {
+        // Routes depend on a next hop's row, and a Node object never expires. Any other stale
+        // entry matters only while packets follow it.
+        let recently = Millis(self.now.at.0.saturating_sub(IDLE_MS));
+        if !is_next_hop
+            && !self.evidence.node_mac(address).is_some_and(is_old)
+            && is_unused_since(recently.max(changed_at.after(SWITCHOVER_MS)))
+        {
+            return None;
+        }
+        if is_unused_since(changed_at) {
             effect = format!(
                 "no packet has gone to the old MAC since the change; once one does, {effect}"
             );
@@ -229,6 +240,32 @@ impl Inspection<'_> {
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::new(routers.len(), "routers")
         }))
+    }
+
+    /// Whether the uplink shows that no packet for or through `address` has gone to `mac` after `since`.
+    fn is_unused(
+        &self,
+        (address, mac): (IpAddr, Mac),
+        since: Millis,
+        traffic: &IpTraffic<'_>,
+    ) -> bool {
+        // The eBPF program knows one subnet of each family, and counts all else as routed.
+        let mut subnets = self.evidence.group.on_link.networks();
+        let own = self
+            .evidence
+            .group
+            .node_addresses
+            .iter()
+            .find(|own| own.is_ipv4() == address.is_ipv4());
+        let has_own_path = own.is_some_and(|own| {
+            subnets.any(|subnet| subnet.contains(*own) && subnet.contains(address))
+        });
+        let is_routed = !has_own_path
+            || self.is_next_hop(address)
+            || self.gateway.next_hop_kinds.get(address).is_some();
+        self.local_port(mac).is_none()
+            && traffic.is_unused((address, mac), since)
+            && (!is_routed || traffic.is_unused((all_remote(address), mac), since))
     }
 
     /// Whether `address` may have moved away from `mac` since the eBPF maps were read.

@@ -44,9 +44,7 @@ impl ServingMacs {
     /// out, because its host may answer from another MAC.
     pub(super) fn losing(&self, now: Millis) -> impl Iterator<Item = (Mac, &Traffic)> {
         let silent = self.silent.iter().map(|(mac, path)| (*mac, path));
-        silent.filter(move |(_, path)| {
-            path.answers > 0 && silence_ms(path) >= LOSS_MS && now.since(path.sent_at) < SILENT_MS
-        })
+        silent.filter(move |(_, path)| path.answers > 0 && is_losing(path, now))
     }
 
     /// Returns a clause that says which MAC serves, or nothing if the traffic does not tell.
@@ -75,6 +73,10 @@ pub(super) fn silence_ms(path: &Traffic) -> u64 {
         .map_or(0, |since| path.sent_at.since(since))
 }
 
+fn is_losing(path: &Traffic, now: Millis) -> bool {
+    silence_ms(path) >= LOSS_MS && now.since(path.sent_at) < SILENT_MS
+}
+
 /// Returns when a packet on the path was last answered, unless later ones were not.
 fn last_answered(path: &Traffic) -> Option<Millis> {
     let answered_at = path
@@ -92,9 +94,7 @@ impl Inspection<'_> {
         traffic: &IpTraffic<'_>,
     ) -> ServingMacs {
         let now = self.now.at;
-        let row_macs = rows.into_iter().flat_map(|rows| rows.macs(address));
-        let mut in_use: BTreeSet<_> = row_macs.map(|(_, mac)| mac).collect();
-        in_use.extend(self.evidence.kernel_neighbours().get(&address));
+        let in_use = self.macs_in_use(address, rows);
         // Hosts can forge many addresses, and each path takes a system call.
         if in_use.is_empty() {
             return ServingMacs::default();
@@ -202,6 +202,55 @@ impl Inspection<'_> {
             .max(indirect_at)
             .is_some_and(|at| at > since && self.now.at.since(at) < RECENT_MS)
             || (answered_at.is_some_and(|at| since.since(at) < RECENT_MS) && !loses_direct_packets)
+    }
+
+    /// Whether `address` is a next hop, and each MAC that the node has for it forwards.
+    pub(super) fn all_macs_forward(
+        &self,
+        address: IpAddr,
+        rows: Option<&BindingIndex<'_>>,
+        traffic: &IpTraffic<'_>,
+    ) -> bool {
+        if !self.is_next_hop(address) {
+            return false;
+        }
+        let in_use = self.macs_in_use(address, rows);
+        let since = Millis(self.now.at.0.saturating_sub(RECENT_MS));
+        !in_use.is_empty()
+            && in_use
+                .iter()
+                .all(|mac| self.is_forwarding((address, *mac), since, traffic))
+    }
+
+    /// Whether two-way traffic through a next hop went from `previous` straight to the path
+    /// `silent`, and has been unanswered since.
+    pub(super) fn has_lost_routed_traffic(
+        &self,
+        (hop, previous): (IpAddr, Mac),
+        silent: &Traffic,
+        traffic: &IpTraffic<'_>,
+    ) -> bool {
+        let now = self.now.at;
+        let before = traffic
+            .on((all_remote(hop), previous))
+            .filter(|_| self.is_next_hop(hop));
+        before
+            .zip(silent.silent_since)
+            .is_some_and(|(before, silent_since)| {
+                // With asymmetric routes, the answers still come from the previous MAC.
+                before
+                    .answered_at
+                    .is_some_and(|at| now.since(at) >= LOSS_MS)
+                    && silent_since.since(before.sent_at) < RECENT_MS
+                    && is_losing(silent, now)
+            })
+    }
+
+    /// Returns the MACs that the routers and the host have for `address`.
+    fn macs_in_use(&self, address: IpAddr, rows: Option<&BindingIndex<'_>>) -> BTreeSet<Mac> {
+        let row_macs = rows.into_iter().flat_map(|rows| rows.macs(address));
+        let host_mac = self.evidence.kernel_neighbours().get(&address).copied();
+        row_macs.map(|(_, mac)| mac).chain(host_mac).collect()
     }
 
     /// Returns the claims on `address`, newest first.

@@ -138,9 +138,12 @@ impl Inspection<'_> {
             };
             let changed_at = neighbour.changed.unwrap_or_default();
             let has_loss = |mac: Mac, path: &Traffic| {
-                // A MAC that has only sent requests gets the more specific finding.
-                (self.lost_attempts(address, mac).next().is_some()
-                    && self.replier_displaced_by(address, mac).is_none())
+                let has_lost_attempts = self.lost_attempts(address, mac).next().is_some();
+                // With lost attempts, a MAC that has only sent requests gets a more specific finding.
+                (has_lost_attempts && self.replier_displaced_by(address, mac).is_none())
+                    || (!has_lost_attempts
+                        && self.has_lasted(changed_at, MIN_SPAN_MS)
+                        && self.has_lost_routed_traffic((address, previous), path, traffic))
                     || (macs.losing(self.now.at).any(|(losing, _)| losing == mac)
                         && self.still_replies(address, mac, path)
                         && self.has_lasted(changed_at, MIN_SPAN_MS))

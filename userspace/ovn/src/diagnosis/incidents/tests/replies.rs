@@ -324,3 +324,22 @@ fn later_unicast_probe_does_not_hide_two_replies() {
         assert_eq!(segment.only_incident().cause, Cause::AddressDisputed);
     });
 }
+
+#[test]
+fn replies_to_repeated_probes_are_not_called_mac_changes() {
+    for_each_family_and_mode(|mut segment, address| {
+        for mac in [MAC_A, MAC_B] {
+            segment.host_sends(address, mac, ANNOUNCEMENT);
+            segment.add_bindings(address, mac, ALL_ROUTERS);
+            segment.advance_periods(2);
+        }
+        for _ in 0..3 {
+            segment.request_answered_by(address, &[MAC_A, MAC_B]);
+            segment.wait_ms(1_000);
+            segment.request_answered_by(address, &[MAC_B]);
+            segment.advance_periods(1);
+        }
+        let what = &segment.only_incident().what;
+        assert!(what.contains("each replies to the same request"), "{what}");
+    });
+}

@@ -117,14 +117,15 @@ fn former_holder_that_takes_the_traffic_back_is_named_with_the_mac_that_served()
 }
 
 #[test]
-fn announced_mac_that_has_never_answered_needs_lost_attempts() {
+fn announced_mac_that_has_never_answered_needs_lost_attempts_or_lost_egress() {
     for (address, destination) in [("172.18.0.1", "192.0.2.1"), ("fd00:18::9", "fd00:18::9")] {
         for previous in [MAC_A, VIRTUAL_MAC] {
             let mut segment = Segment::served_by(address, previous);
             segment.move_to(address, MAC_B, ALL_ROUTERS);
             let first = segment.now.at;
             segment.send_packets(address, &[(MAC_B, false)], 5);
-            assert_eq!(segment.open_incidents(), []);
+            let has_lost_egress = NEXT_HOPS.contains(&address) && previous == MAC_A;
+            assert_eq!(segment.open_incidents().len(), usize::from(has_lost_egress));
 
             segment.attempts = vec![Attempts {
                 address: ip(destination),
@@ -159,8 +160,57 @@ fn virtual_mac_is_not_silent() {
 }
 
 #[test]
-fn stale_row_of_an_idle_router_claims_no_loss() {
-    let address = "172.18.0.9";
+fn stale_row_is_an_incident_only_while_packets_follow_it() {
+    for address in ["172.18.0.9", "fd00:18::9"] {
+        let mut segment = Segment::served_by(address, MAC_A);
+        segment.move_to(address, MAC_B, SOURCE_ONLY);
+        segment.send_packets(address, &[(MAC_A, false)], 2);
+        segment.send_packets(address, &[(MAC_B, true)], 6);
+        assert_eq!(segment.open_incidents(), []);
+        segment.send_packets(address, &[(MAC_A, false)], 1);
+        segment.only_figures(Cause::OldMac);
+        segment.send_packets(address, &[(MAC_B, true)], 22);
+        assert_eq!(segment.open_incidents(), []);
+    }
+}
+
+#[test]
+fn new_next_hop_is_not_blamed_for_later_one_way_traffic_or_an_asymmetric_route() {
+    for address in NEXT_HOPS {
+        let mut segment = Segment::served_by(address, MAC_A);
+        segment.move_to(address, MAC_B, ALL_ROUTERS);
+        segment.advance_periods(6);
+        segment.send_packets(address, &[(MAC_B, false)], 6);
+        assert_eq!(segment.open_incidents(), []);
+
+        let mut segment = Segment::served_by(address, MAC_A);
+        segment.move_to(address, MAC_B, ALL_ROUTERS);
+        for _ in 0..6 {
+            let paths = segment.paths.as_mut().unwrap();
+            let previous = paths.get_mut(&(all_remote(ip(address)), MAC_A)).unwrap();
+            previous.answered_at = Some(segment.now.at);
+            segment.send_packets(address, &[(MAC_B, false)], 1);
+        }
+        assert_eq!(segment.open_incidents(), []);
+    }
+}
+
+#[test]
+fn disputed_next_hop_forwards_only_while_no_router_has_the_other_mac() {
+    for address in NEXT_HOPS {
+        let mut segment = Segment::served_by(address, MAC_A);
+        segment.request_answered_by(address, &[MAC_A, MAC_B]);
+        segment.send_packets(address, &[(MAC_A, true)], 2);
+        assert!(segment.only_figures(Cause::AddressDisputed).is_forwarding);
+        segment.add_bindings(address, MAC_B, SOURCE_ONLY);
+        segment.send_packets(address, &[(MAC_A, true)], 1);
+        assert!(!segment.only_figures(Cause::AddressDisputed).is_forwarding);
+    }
+}
+
+#[test]
+fn stale_next_hop_of_an_idle_router_claims_no_loss() {
+    let address = "172.18.0.1";
     let mut segment = Segment::served_by(address, MAC_A);
     segment.move_to(address, MAC_B, SOURCE_ONLY);
     segment.send_packets(address, &[(MAC_B, true)], 6);
