@@ -289,7 +289,7 @@ impl Report for StatusReport {
         } else {
             DEFAULT_COLUMNS
         };
-        let mut lines = Vec::from_iter(self.statement(coverage));
+        let mut lines: Vec<_> = self.statement(coverage).into_iter().collect();
         lines.extend(table(&header, columns, rows));
         let problems = self
             .nodes

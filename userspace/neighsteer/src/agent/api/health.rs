@@ -156,7 +156,11 @@ fn problem_items(status: &AgentStatus) -> Vec<Item<String>> {
     let items = problems.into_iter().map(|problem| Item {
         kind: Kind::Problem,
         text: problem.found,
-        details: Vec::from_iter(problem.advice.map(|advice| format!("to do: {advice}"))),
+        details: problem
+            .advice
+            .iter()
+            .map(|advice| format!("to do: {advice}"))
+            .collect(),
     });
     items.collect()
 }

@@ -38,6 +38,8 @@ use crate::{
     topology::BridgeGroup,
 };
 
+type HostEntries = BTreeMap<IpAddr, Mac>;
+
 /// Maximum number of reports per read. This exceeds the ring buffer's capacity, so a read always
 /// drains everything queued before it began.
 const MAX_REPORTS: usize = 8_192;
@@ -52,15 +54,12 @@ pub(super) struct Evidence {
     /// Whether the program sees the traffic in both directions.
     tracks_paths: bool,
     /// The host's port and its neighbour entries. Dropping this ends the task that reads them.
-    host_entries: Option<(Arc<str>, watch::Receiver<BTreeMap<IpAddr, Mac>>)>,
+    host_entries: Option<(Arc<str>, watch::Receiver<HostEntries>)>,
 }
 
 /// Follows the entries of the interface that has the node's address, such as an accelerated VF. A DPU
 /// has no such interface.
-async fn watch_behind_representor(
-    group: Arc<BridgeGroup>,
-    entries: watch::Sender<BTreeMap<IpAddr, Mac>>,
-) {
+async fn watch_behind_representor(group: Arc<BridgeGroup>, entries: watch::Sender<HostEntries>) {
     const RETRY_PAUSE: Duration = Duration::from_secs(60);
     loop {
         let searched = Arc::clone(&group);

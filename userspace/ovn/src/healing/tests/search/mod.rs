@@ -80,6 +80,7 @@ impl Search {
 }
 
 fn search(is_ipv6: bool) {
+    #[expect(clippy::disallowed_methods, reason = "only the test reads it")]
     let steps = env::var("NEIGHSTEER_SEARCH_STEPS").map_or(2, |text| {
         text.parse()
             .expect("NEIGHSTEER_SEARCH_STEPS must be a number")
