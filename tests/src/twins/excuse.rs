@@ -32,6 +32,7 @@ pub enum Limit {
     SilentMove,
     /// An address has silently returned to a MAC that healing had replaced. Without the agent, the
     /// stale row works again. With the agent, packets go to the replacement MAC and are lost.
+    /// The same holds after any second silent move, for a router that would have had no row.
     MovedBack,
     /// A proxy answered healing's broadcast while the owner was away. The routers keep the proxy's
     /// MAC until the owner is back and has replied to a probe.

@@ -173,7 +173,7 @@ impl LimitTracker {
                 self.record_claim(address, FrameKind::Announcement, with.at);
             }
             Step::Dispute(address, ..) => {
-                self.record_claim(address, FrameKind::Announcement, with.at)
+                self.record_claim(address, FrameKind::Announcement, with.at);
             }
             // With `--mirror asked`, only the gateway's row is copied in advance.
             Step::Ping(address, ref networks, _) | Step::PingFor(address, ref networks, _)
@@ -382,14 +382,16 @@ impl LimitTracker {
     }
 
     /// Excuses a router that the agent switched to a new MAC, if the address then moved back to its
-    /// old MAC without an announcement.
+    /// old MAC without an announcement. If only healing's reply gave the router a row, any MAC counts.
     fn excuse_moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let HealedMac {
             replaced,
             successors,
         } = self.healed_macs.get(&pings.address)?;
         let mac = self.mac_in_use(pings.with, pings.network)?;
-        let has_moved_back = pings.bound_mac_without_agent() == Some(*replaced)
+        let has_moved_back = pings
+            .bound_mac_without_agent()
+            .is_none_or(|mac| mac == *replaced)
             && successors.contains(&mac)
             && !self.hosts.accepts(pings.address, mac)
             && self.unannounced.contains(&pings.address);
