@@ -23,11 +23,12 @@ for tree in $TREES; do mount --bind "/copies/$tree" "/new$TARGET/trees/$tree"; d
 mount --bind /copies/share "/new$SHARE"
 # A guest of another architecture brings all its programs. They are Debian 13's, so they also stand
 # for that release's tree of OVN.
-if [ -d /copies/root ]; then
-    for dir in bin lib sbin; do mount --bind "/copies/root/usr/$dir" "/new/usr/$dir"; done
+programs=/copies/root
+if [ -d "$programs" ]; then
+    for dir in bin lib sbin; do mount --bind "$programs/usr/$dir" "/new/usr/$dir"; done
     tree=/new/run/trees/trixie
-    mkdir -p "$tree" /copies/root/wrappers
-    mount --bind /copies/root "$tree"
+    mkdir -p "$tree" "$programs/wrappers"
+    mount --bind "$programs" "$tree"
     (cd "$tree/wrappers" && ln -s ../usr/*bin/ov[ns]* ../usr/lib/openvswitch-switch/ovs-vswitchd .)
 fi
 # Switch roots by hand, because switch_root would delete these copies.
