@@ -71,7 +71,9 @@ pub fn start_node_with(builder: Builder, NodeSize { udns, pods }: NodeSize) -> R
 /// Returns an address on the external network.
 pub fn host_address(family: Family, host_number: u8) -> IpAddr {
     match family {
-        Family::Ipv4 => Ipv4Addr::new(172, 18, 60, host_number).into(),
+        // The last ten bits differ from the node's. A router that announces the node's address
+        // before the lease begins gets all replies with these bits for 12 s, and learns from them.
+        Family::Ipv4 => Ipv4Addr::new(172, 18, 62, host_number).into(),
         Family::Ipv6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0x60, host_number.into()).into(),
     }
 }
