@@ -84,13 +84,16 @@ fn meter_drops(lab: &Lab) -> Result<u64> {
 /// # Errors
 /// If a first packet is lost, a meter drops a packet, or a transaction fails.
 pub fn check_first_contacts(builder: Builder, mode: &str) -> Result<()> {
-    let rig = Rig::new(builder.udns(3).pods_on_networks([1, 2]));
+    let rig = Rig::new(builder.udns(3).pods_on_networks([0, 1, 2]));
     let lab = &rig.lab;
     let agent = rig.steering_agent_with(&[&STEER[..], &["--mirror", mode]].concat());
     rig.wait_for_lease();
     let both = [Network(1), Network(2)];
+    rig.ping(Network::DEFAULT, GATEWAY_IPV4.into());
+    rig.wait_for_bindings_on_networks(GATEWAY_IPV4.into(), &[0, 1, 2, 3]);
+    lab.sync_datapath()?;
     for network in both {
-        // The pod resolves its own router.
+        // The pod resolves its own router, which has its copy of the gateway's row by now.
         rig.ping(network, GATEWAY_IPV4.into());
     }
 
@@ -101,7 +104,7 @@ pub fn check_first_contacts(builder: Builder, mode: &str) -> Result<()> {
         "OVN should write the row for a single host"
     );
     deliver(lab, &[Network(1)], &add_hosts(lab, 31, PACKETS)?)?;
-    deliver(lab, &both, &add_hosts(lab, 32, PACKETS / 2)?)?;
+    deliver(lab, &both, &add_hosts(lab, 33, PACKETS / 2)?)?;
     let drops = meter_drops(lab)? - drops;
     ensure!(drops == 0, "the meters dropped {drops} packets");
     ensure!(
