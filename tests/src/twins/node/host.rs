@@ -1,8 +1,9 @@
 //! Prepares the node's own network namespace, the *host*, for a history.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use crate::lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6};
+use crate::lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6, wait_until};
+use crate::rig::TIMEOUT;
 use crate::twins::history::History;
 
 /// Linux's default for `delay_first_probe_time`, in seconds.
@@ -31,4 +32,20 @@ pub(super) fn reset_neighbours(lab: &Lab, history: &History) -> Result<()> {
         host.sysctl(&key, delay)?;
     }
     Ok(host.ip(&format!("neigh flush dev {BRIDGE}\n"))?)
+}
+
+/// Waits until the host has resolved or given up each neighbour. A step of the agent takes time in
+/// only one lab, so the next packet would otherwise start a new request only there.
+pub(super) fn wait_for_resolutions(lab: &Lab) -> Result<()> {
+    Ok(wait_until(TIMEOUT, "the host's requests to end", || {
+        let mut command = lab.node_netns().command("ip");
+        let output = command
+            .args(["neigh", "show", "dev", BRIDGE, "nud", "incomplete"])
+            .output()?;
+        ensure!(
+            output.status.success() && output.stdout.is_empty(),
+            "{output:?}"
+        );
+        Ok(())
+    })?)
 }

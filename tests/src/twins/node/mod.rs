@@ -379,7 +379,10 @@ impl Node {
                 observation.at = self.started.elapsed();
                 return Ok(observation);
             }
-            Step::Agent(step) => self.agent_step(step, has_peer)?,
+            Step::Agent(step) => {
+                host::wait_for_resolutions(&self.lab)?;
+                self.agent_step(step, has_peer)?;
+            }
             Step::Churn(rate) => self.set_churn(rate)?,
             Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service_ips)?,
             Step::DrainNode(address) => {
