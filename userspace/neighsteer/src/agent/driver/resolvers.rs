@@ -140,7 +140,7 @@ impl Driver {
     }
 
     /// Notifies the resolvers when a source learns a binding that followers are waiting for, or the
-    /// mirror gives up a copy. Then updates the leases.
+    /// mirror begins or gives up a copy. Then updates the leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             self.resolvers
@@ -149,6 +149,10 @@ impl Driver {
         if let Some(mirrors) = &mut self.mirrors {
             let now = mirrors.now();
             for (bridge, mirror) in mirrors.iter_mut() {
+                for ip in mirror.take_newly_copied() {
+                    self.resolvers
+                        .send_row_event(Some(bridge), RowEvent::Copying(ip));
+                }
                 for (ip, port) in mirror.decline_overdue_copies(now) {
                     self.resolvers
                         .send_row_event(Some(bridge), RowEvent::Declined(ip, port));

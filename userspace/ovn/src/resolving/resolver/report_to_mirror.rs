@@ -29,13 +29,22 @@ pub(super) const MAX_CLAIMS: usize = 16_384;
 /// Whether every request for an address was unicast.
 type OnlyUnicast = bool;
 
+/// Why a follower did not get a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Withheld {
+    /// OVN's meter has no room for the reply of this MAC.
+    InBurst(Mac),
+    /// The mirror may be inserting the row already.
+    WhileCopying,
+}
+
 /// Follower requests and sender MACs seen by the resolver since its last report.
 #[derive(Debug, Default)]
 pub struct Report {
     /// The addresses requested by each port.
     requests: BTreeMap<OfPort, BTreeMap<IpAddr, OnlyUnicast>>,
     /// The followers that did not get a reply, because the mirror is to write their rows.
-    pub(super) withheld_replies: Vec<(OfPort, IpAddr, Mac)>,
+    pub(super) withheld_replies: Vec<(OfPort, IpAddr, Withheld)>,
     /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
     /// The first of several MACs that have replied for an address in `claims`. Linux keeps the first
@@ -73,10 +82,15 @@ impl Report {
     }
 
     /// Asks the mirror for a follower's row. Returns `false` if `withheld_replies` is full.
-    pub(super) fn add_withheld_reply(&mut self, port: OfPort, ip: IpAddr, mac: Mac) -> bool {
+    pub(super) fn add_withheld_reply(
+        &mut self,
+        port: OfPort,
+        ip: IpAddr,
+        reason: Withheld,
+    ) -> bool {
         let has_room = self.withheld_replies.len() < MAX_WITHHELD_REPLIES;
         if has_room {
-            self.withheld_replies.push((port, ip, mac));
+            self.withheld_replies.push((port, ip, reason));
         }
         has_room
     }
@@ -221,13 +235,20 @@ impl Report {
         now: Now,
     ) -> Vec<(IpAddr, OfPort)> {
         let mut declined = Vec::new();
-        for &(ofport, ip, mac) in &self.withheld_replies {
+        for &(ofport, ip, reason) in &self.withheld_replies {
             let follower = group
                 .followers
                 .iter()
                 .find(|router| router.ofport == ofport);
             let is_accepted = follower.is_some_and(|router| {
-                mirror.accept_burst_copy(&router.external_port, ofport, (ip, mac), now)
+                let port = &router.external_port;
+                mirror.accept_started_copy(port, ofport, ip, now)
+                    || match reason {
+                        Withheld::InBurst(mac) => {
+                            mirror.accept_burst_copy(port, ofport, (ip, mac), now)
+                        }
+                        Withheld::WhileCopying => false,
+                    }
             });
             if !is_accepted {
                 declined.push((ip, ofport));

@@ -39,6 +39,8 @@ struct Choice {
 pub(super) struct RowWriters {
     choices: BTreeMap<IpAddr, BTreeMap<OfPort, Choice>>,
     meter_full_at: Millis,
+    /// Until when the mirror may be copying each new neighbour to all followers.
+    copying_until: BTreeMap<IpAddr, Millis>,
 }
 
 impl RowWriters {
@@ -54,7 +56,7 @@ impl RowWriters {
     ) -> Vec<OfPort> {
         let mut new_ports = ports.clone();
         new_ports.retain(|port| self.writer(ip, *port, now).is_none());
-        if self.can_remember(ip) && !new_ports.is_empty() {
+        if ip.is_ipv4() && self.can_remember(ip) && !new_ports.is_empty() {
             let is_burst = now < self.meter_full_at;
             // The source learns from this reply.
             self.take_token(now);
@@ -66,6 +68,36 @@ impl RowWriters {
         }
         ports.retain(|port| self.try_relay(ip, *port, now));
         ports
+    }
+
+    pub(super) fn on_copying(&mut self, ip: IpAddr, now: Millis) {
+        if self.copying_until.len() < MAX_ADDRESSES {
+            self.copying_until.insert(ip, now.after(CHOICE_MS));
+        }
+    }
+
+    /// Withholds a cached `reply` from `port` if the mirror may be inserting that row, and
+    /// `ask_mirror` succeeds. Returns whether it does.
+    pub(super) fn try_withhold_while_copying(
+        &mut self,
+        ip: IpAddr,
+        port: OfPort,
+        reply: &Frame,
+        now: Millis,
+        ask_mirror: impl FnOnce() -> bool,
+    ) -> bool {
+        let is_copying = self
+            .copying_until
+            .get(&ip)
+            .is_some_and(|until| now < *until);
+        let is_withheld = is_copying
+            && self.can_remember(ip)
+            && self.writer(ip, port, now).is_none()
+            && ask_mirror();
+        if is_withheld {
+            self.remember(ip, port, Writer::Mirror(Arc::clone(reply)), now);
+        }
+        is_withheld
     }
 
     /// Records that `port` gets a reply. Returns `false` instead if the mirror writes that row.
@@ -105,6 +137,7 @@ impl RowWriters {
     }
 
     pub(super) fn purge(&mut self, now: Millis) {
+        self.copying_until.retain(|_, until| now < *until);
         self.choices.retain(|_, by_port| {
             by_port.retain(|_, choice| now < choice.until);
             !by_port.is_empty()
@@ -117,7 +150,8 @@ impl RowWriters {
     }
 
     fn can_remember(&self, ip: IpAddr) -> bool {
-        ip.is_ipv4() && (self.choices.len() < MAX_ADDRESSES || self.choices.contains_key(&ip))
+        (ip.is_ipv4() || self.copying_until.contains_key(&ip))
+            && (self.choices.len() < MAX_ADDRESSES || self.choices.contains_key(&ip))
     }
 
     fn remember(&mut self, ip: IpAddr, port: OfPort, writer: Writer, now: Millis) {

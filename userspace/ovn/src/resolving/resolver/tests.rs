@@ -502,3 +502,22 @@ fn replies_are_relayed_when_the_report_is_full() {
     let withheld = (1..2_000).filter(|host| !rig.relays(scan_target(*host), START));
     assert_eq!(withheld.count(), MAX_WITHHELD_REPLIES);
 }
+
+#[test]
+fn cached_reply_waits_for_the_mirror_while_it_copies_the_neighbour() {
+    for ip in [IPV4, "fd00::9".parse().unwrap()] {
+        let mut rig = rig();
+        rig.reply(ip, MAC_A, START);
+        rig.resolver.on_row_event(RowEvent::Copying(ip), START);
+        assert_eq!(rig.request(ROUTER_1, ip, START), None);
+        assert_eq!(rig.take_withheld_count(), 1);
+        let declined = RowEvent::Declined(ip, port(ROUTER_1));
+        assert_eq!(
+            reply_ports(rig.resolver.on_row_event(declined, START)),
+            [ROUTER_1]
+        );
+
+        let reply = Reply(port(ROUTER_2), rig.reply_frame(ip, MAC_A));
+        assert_eq!(rig.request(ROUTER_2, ip, at_ms(CHOICE_MS)), Some(reply));
+    }
+}

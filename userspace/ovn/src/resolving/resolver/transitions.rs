@@ -20,7 +20,7 @@ use super::{
     Frame, RETRY_MS,
     frame_order::{FrameOrder, Origin},
     pending_requests::PendingRequests,
-    report_to_mirror::Report,
+    report_to_mirror::{Report, Withheld},
     request_floods::FloodDetector,
     row_writers::RowWriters,
 };
@@ -68,6 +68,8 @@ pub enum RowEvent {
     Resolved(IpAddr, Mac),
     /// The mirror does not write the row of the follower on this port, whose reply was withheld.
     Declined(IpAddr, OfPort),
+    /// The mirror is about to copy this new neighbour to all followers.
+    Copying(IpAddr),
 }
 
 /// Counters for the outcome of follower requests, and for entries dropped because of size limits.
@@ -109,6 +111,8 @@ struct CachedReply {
 enum CacheLookup {
     /// Send this cached reply.
     Hit(Frame),
+    /// The port gets the cached reply only if the mirror declines to write its row.
+    Withheld,
     /// The port has just been sent the reply, so ignore the request.
     AlreadyAnswered,
     /// The port has to wait for a reply from the neighbour.
@@ -197,6 +201,10 @@ impl Resolver {
                     self.counters.answered += 1;
                     return Some(PacketOut::Reply(port, reply));
                 }
+                CacheLookup::Withheld => {
+                    self.counters.answered += 1;
+                    return None;
+                }
                 CacheLookup::AlreadyAnswered => {
                     self.counters.repeated += 1;
                     return None;
@@ -226,7 +234,7 @@ impl Resolver {
         self.row_writers.leave_to_ovn(ip, port, now);
         match self.answer_or_enqueue(port, ip, frame, now) {
             CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
-            CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
+            CacheLookup::Withheld | CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
         }
     }
 
@@ -266,6 +274,22 @@ impl Resolver {
             let answered_at = cached.answered_at.get(&port);
             if answered_at.is_some_and(|answered_at| now.since(*answered_at) < RETRY_MS) {
                 return CacheLookup::AlreadyAnswered;
+            }
+            let ask_mirror = || {
+                self.report
+                    .add_withheld_reply(port, ip, Withheld::WhileCopying)
+            };
+            if answered_at.is_none()
+                && self.row_writers.try_withhold_while_copying(
+                    ip,
+                    port,
+                    &cached.frame,
+                    now,
+                    ask_mirror,
+                )
+            {
+                cached.answered_at.insert(port, now);
+                return CacheLookup::Withheld;
             }
             // Repeat the reply to the same port only while it is recent.
             if (answered_at.is_none() || now.since(cached.at) < REPEAT_MS)
@@ -341,7 +365,10 @@ impl Resolver {
         ports: Vec<OfPort>,
         now: Millis,
     ) -> Vec<PacketOut> {
-        let ask_mirror = |port| self.report.add_withheld_reply(port, ip, mac);
+        let ask_mirror = |port| {
+            self.report
+                .add_withheld_reply(port, ip, Withheld::InBurst(mac))
+        };
         let ports = self.row_writers.choose(ip, frame, ports, now, ask_mirror);
         replies(ports, frame)
     }
@@ -445,6 +472,10 @@ impl Resolver {
             RowEvent::Declined(ip, port) => {
                 let reply = self.row_writers.release(ip, port, now);
                 reply.map_or_else(Vec::new, |frame| vec![PacketOut::Reply(port, frame)])
+            }
+            RowEvent::Copying(ip) => {
+                self.row_writers.on_copying(ip, now);
+                Vec::new()
             }
             RowEvent::Deleted(ip) => {
                 self.row_writers.on_row_deleted(ip, now);

@@ -51,7 +51,10 @@ impl Mirror {
             self.leave_to_ovn(key, now);
             return false;
         }
-        self.requests.record_burst(now.at);
+        // All followers need a next hop before their first retry.
+        if !self.group.members.on_link.is_next_hop(ip) {
+            self.requests.record_burst(now.at);
+        }
         let deadline = now.at.after(WAIT_MS);
         self.burst_copies
             .insert(key, BurstCopy { ofport, deadline });
@@ -59,6 +62,37 @@ impl Mirror {
             self.queue_burst_copies(ip);
         }
         true
+    }
+
+    /// Drains the new neighbours that all followers are about to get.
+    #[doc(hidden)]
+    pub fn take_newly_copied(&mut self) -> Vec<IpAddr> {
+        std::mem::take(&mut self.newly_copied)
+    }
+
+    /// Accepts a withheld reply if the follower's copy is in flight, or is so new that
+    /// ovn-controller may not have seen it.
+    pub(crate) fn accept_started_copy(
+        &mut self,
+        port: &str,
+        ofport: OfPort,
+        ip: IpAddr,
+        now: Now,
+    ) -> bool {
+        let key = self.table.slot_of(port).map(|slot| Key { ip, slot });
+        let Some(key) = key.filter(|_| self.is_copied_to_all(ip)) else {
+            return false;
+        };
+        if let Some(timestamp) = self.table.timestamp(key) {
+            return now.wall_ms.saturating_sub(timestamp) < NEW_ROW_MS;
+        }
+        let is_in_flight = self.writer.is_busy(key, now.at);
+        if is_in_flight {
+            let deadline = now.at.after(WAIT_MS);
+            self.burst_copies
+                .insert(key, BurstCopy { ofport, deadline });
+        }
+        is_in_flight
     }
 
     fn can_copy_in_burst(&self, key: Key, mac: Mac, now: Now) -> bool {

@@ -108,6 +108,8 @@ pub struct Mirror {
     mode: Option<Mode>,
     /// Neighbours that the source has just learnt and that followers are waiting for.
     resolved: BTreeMap<IpAddr, Mac>,
+    /// Neighbours buffered for `take_newly_copied`.
+    newly_copied: Vec<IpAddr>,
     queue: Queue,
     /// Rows that the server rejected, awaiting a retry in a separate transaction.
     rejected_rows: BTreeMap<Key, Cause>,

@@ -247,6 +247,9 @@ impl Mirror {
         if before.is_none() {
             self.requests.record_source_row(ip, now.at);
             self.queue_burst_copies(ip);
+            if self.is_copied_to_all(ip) && self.newly_copied.len() < MAX_RESOLVED {
+                self.newly_copied.push(ip);
+            }
         }
         let is_new_mac = before
             .as_ref()

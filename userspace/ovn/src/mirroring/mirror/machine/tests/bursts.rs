@@ -122,3 +122,27 @@ fn scan_gets_no_copies_beyond_its_own_row_limit() {
     assert_eq!(harness.commit_all(), [(Reason::Asked, 2)]);
     assert!(withhold(&mut harness, "b", IP));
 }
+
+#[test]
+fn follower_needs_no_reply_once_its_copy_has_been_sent() {
+    let ip: std::net::IpAddr = IP.parse().unwrap();
+    let accepts = |harness: &mut Harness| {
+        harness
+            .mirror
+            .accept_started_copy("a", ofport(), ip, harness.now)
+    };
+    let [mut in_flight, mut committed] = [(); 2].map(|()| {
+        let [_, mut harness] = in_both_modes();
+        harness.learn("src", IP, MAC_A);
+        assert_eq!(harness.mirror.take_newly_copied(), [ip]);
+        assert!(!accepts(&mut harness));
+        harness
+    });
+    in_flight.mirror.take_batch(in_flight.now).unwrap();
+    assert!(accepts(&mut in_flight));
+
+    committed.commit_all();
+    assert!(accepts(&mut committed));
+    committed.advance_ms(2_000);
+    assert!(!accepts(&mut committed));
+}
