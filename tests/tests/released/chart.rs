@@ -308,6 +308,7 @@ fn empty_value_is_not_set() {
         tags.neighsteer-node tags.neighsteer-dpu tags.neighsteer-dpu-host
         global.neighsteer.remove global.neighsteer.metricsAddress global.neighsteer.settings.heal
         global.neighsteer.settings.nodes global.neighsteer.settings.scan-limit
+        global.neighsteer.settings.mirror global.neighsteer.settings.node-bindings
         neighsteer-node.maxUnavailable neighsteer-node.settings.mirror-grace
         neighsteer-node.settings.disable-udn-arp-ndp-flood";
     let flags: Vec<_> = paths
