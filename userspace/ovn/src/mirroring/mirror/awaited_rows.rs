@@ -16,9 +16,12 @@ const LEARNING_MS: u64 = 2_000;
 const COPY_DELAY_MS: u64 = 500;
 /// How much longer those copies are held back after a requested row appears.
 const QUIET_MS: u64 = 50;
-/// Replaces [`QUIET_MS`] in a burst. OVN sends a buffered packet before the row's flow is in the
+/// The longest such delay in a burst. OVN sends a buffered packet before the row's flow is in the
 /// datapath, and copies for all routers would delay that flow while the next packets need it.
 const BURST_QUIET_MS: u64 = 1_000;
+/// The delay grows with the work that the copies cause. Other followers must resolve the
+/// neighbours themselves meanwhile, which can exceed OVN's meter.
+const BURST_QUIET_MS_PER_FOLLOWER: u64 = 2;
 /// Capacity of each router's token bucket, i.e. the largest burst of new addresses that is tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
@@ -68,7 +71,7 @@ pub(super) struct Requests {
     budgets: BTreeMap<Slot, Budget>,
     /// When OVN last created a requested row for each neighbour.
     row_created_at: BTreeMap<IpAddr, Millis>,
-    /// [`BURST_QUIET_MS`] after the mirror last agreed to write a requested row.
+    /// Until when the latest burst holds back the copies for other followers.
     burst_ends_at: Millis,
 }
 
@@ -115,8 +118,9 @@ impl Requests {
     }
 
     /// Records that the mirror writes a requested row, because routers request many at once.
-    pub(super) const fn record_burst(&mut self, now: Millis) {
-        self.burst_ends_at = now.after(BURST_QUIET_MS);
+    pub(super) fn record_burst(&mut self, followers: usize, now: Millis) {
+        let quiet_ms = followers as u64 * BURST_QUIET_MS_PER_FOLLOWER;
+        self.burst_ends_at = now.after(quiet_ms.min(BURST_QUIET_MS));
     }
 
     /// Records that a waiting router gets its reply only now, so OVN may be creating its row.

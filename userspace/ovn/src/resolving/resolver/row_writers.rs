@@ -122,6 +122,9 @@ impl RowWriters {
             return None;
         };
         let reply = Arc::clone(reply);
+        if ip.is_ipv4() {
+            self.take_token(now);
+        }
         self.leave_to_ovn(ip, port, now);
         Some(reply)
     }

@@ -53,7 +53,8 @@ impl Mirror {
         }
         // All followers need a next hop before their first retry.
         if !self.group.members.on_link.is_next_hop(ip) {
-            self.requests.record_burst(now.at);
+            self.requests
+                .record_burst(self.group.followers.len(), now.at);
         }
         let deadline = now.at.after(WAIT_MS);
         self.burst_copies

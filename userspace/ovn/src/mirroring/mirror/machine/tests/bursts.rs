@@ -46,16 +46,27 @@ fn only_the_follower_without_a_reply_gets_its_copy_at_once() {
 }
 
 #[test]
-fn burst_delays_the_copies_for_other_followers_by_at_most_a_second() {
-    let [_, mut harness] = in_both_modes();
-    assert!(withhold(&mut harness, "a", IP));
-    harness.learn("src", IP, MAC_A);
-    assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
-    harness.advance_ms(999);
-    assert!(withhold(&mut harness, "a", "10.0.0.2"));
-    assert_eq!(harness.commit_all(), []);
-    harness.advance_ms(1);
-    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 1)]);
+fn burst_delays_the_copies_for_other_followers_only_on_a_large_node() {
+    for (followers, delay_ms) in [(5, 50), (100, 200), (600, 1_000)] {
+        let names: Vec<_> = (0..followers).map(|number| format!("f{number}")).collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        let mut harness = Harness::synced(GroupMembers {
+            recipients: Recipients::AskersFirst,
+            ..members("src", &names)
+        });
+        assert!(withhold(&mut harness, "f0", IP));
+        harness.learn("src", IP, MAC_A);
+        assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
+        harness.advance_ms(delay_ms - 1);
+        if delay_ms == 1_000 {
+            // A burst that goes on does not extend the longest delay.
+            assert!(withhold(&mut harness, "f0", "10.0.0.2"));
+        }
+        assert_eq!(harness.commit_all(), []);
+        harness.advance_ms(1);
+        harness.commit_all();
+        harness.assert_mirrored(IP, "src", &names);
+    }
 }
 
 #[test]
