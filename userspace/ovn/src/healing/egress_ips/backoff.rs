@@ -46,7 +46,9 @@ impl Entry {
         };
         let was_held_back = silence.attempts > 0 && silence.announced_at.is_none();
         let owes_announcement = may_send && was_held_back;
-        if is_one_way && !has_new_silence && !owes_announcement {
+        // One-way traffic to changing ports, or to evicted peers, keeps looking like a new silence.
+        let may_be_new_fault = has_new_silence && u64::from(silence.attempts) < ATTEMPT_BURST;
+        if is_one_way && !may_be_new_fault && !owes_announcement {
             return false;
         }
 

@@ -132,3 +132,12 @@ fn scan_causes_five_lookups_and_then_one_a_minute() {
     }
     assert!(world.lookups <= 5 + 10, "{}", world.lookups);
 }
+
+#[test]
+fn one_way_traffic_to_changing_ports_causes_only_five_lookups() {
+    let mut world = new_world();
+    for port in 0..1_800 {
+        send(&mut world, &[silent(Peer::Udp(port))], 1_000);
+    }
+    assert_eq!(world.lookups, 5);
+}
