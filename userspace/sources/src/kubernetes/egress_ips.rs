@@ -16,8 +16,6 @@ use crate::{SourceConfig, SourceError};
 const PATH: &str = "/apis/k8s.ovn.org/v1/egressips";
 /// A later answer may already be out of date.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// The number of objects in [`ObjectQuery::FirstPage`].
-const PAGE_LEN: u32 = 50;
 /// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 const FORBIDDEN: u16 = 403;
@@ -105,7 +103,6 @@ impl EgressIpReader {
             ObjectQuery::Named(name) => {
                 ListParams::default().fields(&format!("metadata.name={name}"))
             }
-            ObjectQuery::FirstPage => ListParams::default().limit(PAGE_LEN),
             ObjectQuery::All => ListParams::default(),
         };
         let body = timeout(TIMEOUT, client.list(PATH, &params))

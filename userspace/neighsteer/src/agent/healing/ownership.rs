@@ -229,10 +229,10 @@ async fn queries(job: Job, switch: &Switch) -> Result<Queries, SwitchError> {
     let needed_flows = addresses.iter().find_map(|ip| names.needed_flows(*ip));
     if let Some(matches) = needed_flows {
         flows = switch.dump_flows_matching(&bridge, matches).await?;
-        // A new network's port has no flows yet, and that must not make an EgressIP look like a VIP.
+        // A new network's port has no flows yet, and that must not cause a whole list.
         let lacks_flow = addresses
             .iter()
-            .any(|ip| names.query(*ip, &flows) == ObjectQuery::FirstPage);
+            .any(|ip| names.query(*ip, &flows) == ObjectQuery::All);
         if lacks_flow && matches.in_port.is_some() {
             let all_ports = Match {
                 in_port: None,

@@ -4,7 +4,11 @@
 //! For the default network, the SNAT rule has the name. For a UDN, a router policy has the name and
 //! sets a packet mark, and a flow on the bridge translates packets with that mark to the address.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use super::assignments::is_object_name;
 use crate::{
@@ -17,17 +21,15 @@ use crate::{
 pub enum ObjectQuery {
     /// The object that ovnkube's rows name.
     Named(Arc<str>),
-    /// Only the host can send from the address, so it is almost certainly a VIP, and not worth a
-    /// large list.
-    FirstPage,
-    /// The pods' packets are translated to the address, but no row names its object.
+    /// The rows name no object, or several. An address that only the host has may be a VIP, or an
+    /// EgressIP that has moved to another node.
     All,
 }
 
 /// The names of the EgressIP objects in the rows of one bridge's gateway routers.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectNames {
-    by_snat_address: BTreeMap<IpAddr, Option<Arc<str>>>,
+    by_snat_address: BTreeMap<IpAddr, BTreeSet<Arc<str>>>,
     by_mark: BTreeMap<u32, Arc<str>>,
     snat_flows: Match,
 }
@@ -48,8 +50,8 @@ impl ObjectNames {
                 continue;
             };
             for rule in routes.snat_of(router) {
-                let name = names.by_snat_address.entry(rule.external_ip).or_default();
-                *name = name.take().or_else(|| rule.egress_ip_object.clone());
+                let of_address = names.by_snat_address.entry(rule.external_ip).or_default();
+                of_address.extend(rule.egress_ip_object.clone());
             }
             let policies = routes.policies_of(router);
             for (mark, name) in policies.filter_map(|policy| policy.egress_ip_mark.clone()) {
@@ -74,13 +76,30 @@ impl ObjectNames {
         let of_flows = flows
             .iter()
             .filter(|installed| installed.flow.actions.iter().any(translates))
-            .map(|installed| self.by_mark.get(&installed.flow.matches.pkt_mark?));
-        let of_rule = self.by_snat_address.get(&ip).map(Option::as_ref);
-        let mut names = of_rule.into_iter().chain(of_flows).peekable();
-        if names.peek().is_none() {
-            return ObjectQuery::FirstPage;
+            .filter_map(|installed| self.by_mark.get(&installed.flow.matches.pkt_mark?));
+        let of_rules = self.by_snat_address.get(&ip).into_iter().flatten();
+        let mut names = of_rules.chain(of_flows).filter(|name| is_object_name(name));
+        match names.next() {
+            Some(name) if names.all(|other| other == name) => ObjectQuery::Named(Arc::clone(name)),
+            _ => ObjectQuery::All,
         }
-        let name = names.flatten().find(|name| is_object_name(name));
-        name.cloned().map_or(ObjectQuery::All, ObjectQuery::Named)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_objects_are_requested_unless_the_rows_name_exactly_one() {
+        let ip = IpAddr::from([10, 0, 0, 1]);
+        let mut names = ObjectNames::default();
+        assert_eq!(names.query(ip, &[]), ObjectQuery::All);
+        names.by_snat_address.insert(ip, ["old".into()].into());
+        assert_eq!(names.query(ip, &[]), ObjectQuery::Named("old".into()));
+        names
+            .by_snat_address
+            .insert(ip, ["old".into(), "new".into()].into());
+        assert_eq!(names.query(ip, &[]), ObjectQuery::All);
     }
 }
