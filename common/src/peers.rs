@@ -10,7 +10,7 @@ use crate::reachability::{ACK_TICKS, FIRST_REPORT_TICKS, PathSet, PathSlot};
 pub const PEER_SETS: usize = 1_024;
 /// An EgressIP's [`Summary`] is in the slot of its path to this MAC, which no unicast packet has.
 pub const SUMMARY_MAC: [u8; 6] = [0xff; 6];
-/// After a pause of 6 s, a packet is no retransmission, so the peer's silence begins anew.
+/// A packet after a pause of 6 s is not a retransmission, so the peer's silence timer restarts.
 const PAUSE_TICKS: u32 = 90;
 
 /// What a sent packet says about its peer. It has no fields of type `bool`, because an eBPF
