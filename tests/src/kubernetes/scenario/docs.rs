@@ -3,13 +3,23 @@
 
 pub(super) const INSTALL: &str =
     "helm install neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes";
+pub(super) const HEAL_ONE: &str =
+    "helm upgrade … --set heal=true --set neighsteer-node.updateStrategy=OnDelete";
+pub(super) const HEAL_ALL: &str =
+    "helm upgrade … --set heal=true --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const STEER_ONE: &str =
     "helm upgrade … --set steer=true --set neighsteer-node.updateStrategy=OnDelete";
-pub(super) const STEER_ALL: &str =
+pub(super) const UPDATE_ALL: &str =
     "helm upgrade … --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const OBSERVE: &str =
     "helm upgrade … --set steer=false --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
+pub(super) const UPGRADE_ONE: &str =
+    "helm upgrade … --set image.tag=TAG --set neighsteer-node.updateStrategy=OnDelete";
+pub(super) const RESTART_ONE: &str = "kubectl --namespace ovn-kubernetes delete pod \
+    --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE";
+pub(super) const GATE_ONE: &str = "kubectl neighsteer status --wait --node NODE";
+pub(super) const GATE_ALL: &str = "kubectl neighsteer status --wait";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
 pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod \
     --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
@@ -65,7 +75,18 @@ mod tests {
         // OpenShift has another namespace, so the page must name it in one place.
         assert!(rollout.contains("\nNS=ovn-kubernetes ") && !rollout.contains("--namespace ovn-"));
         let rollout = &rollout.replace("\"$NS\"", "ovn-kubernetes");
-        let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
+        let steps = [
+            HEAL_ONE,
+            HEAL_ALL,
+            STEER_ONE,
+            UPDATE_ALL,
+            OBSERVE,
+            UPGRADE_ONE,
+            RESTART_ONE,
+            GATE_ONE,
+            GATE_ALL,
+            ROLL_BACK,
+        ];
         assert_documented("Roll out", rollout, &[&steps[..], &REMOVE].concat());
         let upgrades = include_str!("../../../../docs/reference/upgrades.md");
         assert_documented("Upgrades", upgrades, &[MAKE_ROOM]);

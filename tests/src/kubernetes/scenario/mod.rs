@@ -36,7 +36,7 @@ struct Step {
 }
 
 /// The steps in order. Each starts from the state that the previous one left.
-const STEPS: [Step; 31] = [
+const STEPS: [Step; 32] = [
     Step {
         name: "a one-off `audit` from the image gives a verdict",
         run: one_off::audit,
@@ -185,6 +185,11 @@ const STEPS: [Step; 31] = [
     Step {
         name: "an EgressIP heals with the chart's role, and with that of 0.5.0",
         run: egress_ips::heal_with_and_without_right,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "one node heals, and then all",
+        run: rollout::heal_one_then_all,
         on_failure: OnFailure::Stop,
     },
     Step {

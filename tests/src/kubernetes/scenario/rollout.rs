@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    context::{KUBECTL, Mode, StepContext, check_first_pings},
+    context::{Mode, StepContext, check_first_pings},
     docs, false_alarm,
 };
 use crate::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     kubernetes::{
+        node::Node,
         shape::{POD, TENANT},
         wait::retry_until,
     },
@@ -43,15 +44,63 @@ pub(super) fn check(context: &StepContext) -> Result<()> {
     ensure_bridges_unchanged(context)
 }
 
+/// Installs observers, enables healing on one node and then on all, and removes the chart.
+pub(super) fn heal_one_then_all(context: &StepContext) -> Result<()> {
+    install(context)?;
+    change_first_node(context, docs::HEAL_ONE, "healing")?;
+    let status = context.run_plugin("status")?.stdout;
+    ensure_row_shows(&status, context.cluster.last_node()?, "observing")?;
+    change_all_nodes(context, docs::HEAL_ALL, "healing")?;
+    ensure_bridges_unchanged(context)?;
+    remove(context)
+}
+
+/// Runs `helm_command`, restarts the first node's pod, and checks that the gate passes only once
+/// that node is in `state`.
+pub(super) fn change_first_node(
+    context: &StepContext,
+    helm_command: &str,
+    state: &str,
+) -> Result<()> {
+    let node = context.cluster.first_node()?;
+    context.run_documented(helm_command)?;
+    context.run_documented(&docs::RESTART_ONE.replace("NODE", &node.name))?;
+    let gate = docs::GATE_ONE.replace("NODE", &node.name);
+    ensure_row_shows(&context.cluster.user.run(&gate)?, node, state)
+}
+
+/// Runs `helm_command`, and checks that the gate passes only once all nodes are in `state`.
+pub(super) fn change_all_nodes(
+    context: &StepContext,
+    helm_command: &str,
+    state: &str,
+) -> Result<()> {
+    context.run_documented(helm_command)?;
+    context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
+    let status = context.cluster.user.run(docs::GATE_ALL)?;
+    for node in &context.cluster.nodes {
+        ensure_row_shows(&status, node, state)?;
+    }
+    Ok(())
+}
+
+/// Checks the row of `node` in the output of the plugin's `status`.
+fn ensure_row_shows(status: &str, node: &Node, state: &str) -> Result<()> {
+    let name = &node.name;
+    let has_row = status
+        .lines()
+        .any(|line| line.starts_with(name) && line.contains(state));
+    ensure!(
+        has_row,
+        "the status does not show {name} as {state}:\n{status}"
+    );
+    Ok(())
+}
+
 /// Enables steering, and restarts only the first node's pod so that the others keep observing.
 pub(super) fn steer_one(context: &StepContext) -> Result<()> {
     let first = context.cluster.first_node()?;
-    context.run_documented(docs::STEER_ONE)?;
-    let delete = format!(
-        "{KUBECTL} delete pod --field-selector spec.nodeName={}",
-        first.name
-    );
-    context.cluster.user.run(&delete)?;
+    change_first_node(context, docs::STEER_ONE, "steering")?;
     for node in &context.cluster.nodes {
         let mode = if node.name == first.name {
             Mode::Steer
@@ -69,13 +118,13 @@ pub(super) fn steer_one(context: &StepContext) -> Result<()> {
 }
 
 pub(super) fn steer_all(context: &StepContext) -> Result<()> {
-    context.run_documented(docs::STEER_ALL)?;
+    change_all_nodes(context, docs::UPDATE_ALL, "steering")?;
     context.expect_agents(Mode::Steer, IMAGE)?;
     expect_steering_count(context, context.cluster.nodes.len())
 }
 
 pub(super) fn return_to_observing(context: &StepContext) -> Result<()> {
-    context.run_documented(docs::OBSERVE)?;
+    change_all_nodes(context, docs::OBSERVE, "observing")?;
     context.expect_agents(Mode::Observe, IMAGE)?;
     ensure_bridges_unchanged(context)
 }
@@ -204,14 +253,7 @@ fn expect_steering_count(context: &StepContext, steering_count: usize) -> Result
             } else {
                 "observing"
             };
-            let has_line = status
-                .lines()
-                .any(|line| line.starts_with(&node.name) && line.contains(mode));
-            ensure!(
-                has_line,
-                "the status does not show {} as {mode}:\n{status}",
-                node.name
-            );
+            ensure_row_shows(status, node, mode)?;
         }
         // The only tolerated fault is the known false alarm of an older release.
         if output.code == Some(EXIT_FAULT) {

@@ -128,6 +128,8 @@ fn ensure_old_agents_survive(
         .user
         .run_unchecked(&rollout)?
         .expect_exit(1)?;
+    let gate = context.run_plugin("status --wait=5s")?;
+    ensure!(gate.code != Some(0), "the gate passed:\n{}", gate.stdout);
     context.run_documented(docs::ROLL_BACK)?;
     // `pod_uids` fails while a node has two agent pods.
     let after = retry_until("the new pod to be removed", pod_uids)?;
@@ -220,7 +222,12 @@ pub(super) fn from_0_5_0_and_back(context: &StepContext) -> Result<()> {
 pub(super) fn from_0_6_0_and_back(context: &StepContext) -> Result<()> {
     upgrade_and_roll_back(context, "neighsteer:0.6.0-228fe609")?;
     expect_healing(context)?;
-    rollout::upgrade_and_remove(context)
+    context.run_documented(docs::GATE_ALL)?;
+
+    rollout::change_first_node(context, docs::UPGRADE_ONE, "steering")?;
+    rollout::change_all_nodes(context, docs::UPDATE_ALL, "steering")?;
+    context.expect_agents(Mode::Steer, rollout::IMAGE)?;
+    rollout::remove(context)
 }
 
 /// Installs a release that has the shared lookup, upgrades it, and rolls back to it.
