@@ -53,7 +53,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.6.0
+          image: neighsteer:0.7.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:

@@ -51,7 +51,7 @@ spec:
       terminationGracePeriodSeconds: 10
       initContainers:
         - name: cleanup
-          image: neighsteer:0.6.0
+          image: neighsteer:0.7.0
           imagePullPolicy: IfNotPresent
           args: ["cleanup", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -95,7 +95,7 @@ spec:
             - { name: state, mountPath: /run/neighsteer }
       containers:
         - name: agent
-          image: neighsteer:0.6.0
+          image: neighsteer:0.7.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
