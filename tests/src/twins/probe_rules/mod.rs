@@ -29,6 +29,8 @@ pub(super) const MAX_PAUSE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long a replaced MAC is probed.
 const REPLACED_TIME: Duration = Duration::from_secs(600);
+/// How long the checks of a MAC that has lost an address begin with a broadcast.
+const LOSS_TIME: Duration = Duration::from_secs(10);
 /// How long the agent may take to act on traffic, or on a change of MAC.
 const REACTION_TIME: Duration = Duration::from_secs(2);
 /// How much a frame's time on the wire may differ from the agent's timer.
@@ -42,6 +44,8 @@ pub(super) struct ProbeRules {
     routed_peers: BTreeSet<Address>,
     /// The MAC in the last frame that a host has sent unasked for each address.
     claims: BTreeMap<Address, Mac>,
+    /// When a check of each MAC last found one of its addresses at another MAC.
+    losses: BTreeMap<Mac, Duration>,
     neighbours: BTreeMap<(Address, IpAddr), Neighbour>,
 }
 
@@ -81,7 +85,7 @@ impl ProbeRules {
                 let is_next_hop = address.is_gateway() || self.routed_peers.contains(&address);
                 let neighbour = self.neighbours.entry((address, sent.ip)).or_default();
                 neighbour.claimant = self.claims.get(&address).copied();
-                let limit = neighbour.follow(sent, is_next_hop);
+                let limit = neighbour.follow(sent, is_next_hop, &mut self.losses);
                 excused.extend(limit.map(|limit| (address, limit)));
             }
         }
@@ -163,7 +167,12 @@ struct Neighbour {
 
 impl Neighbour {
     /// Follows a frame, and returns the limit that allows it if it is a probe.
-    fn follow(&mut self, sent: &Sent, is_next_hop: bool) -> Option<Limit> {
+    fn follow(
+        &mut self,
+        sent: &Sent,
+        is_next_hop: bool,
+        losses: &mut BTreeMap<Mac, Duration>,
+    ) -> Option<Limit> {
         let Sent { at, to, .. } = *sent;
         let (replied, proven) = match &sent.content {
             Content::Packet { answered_by } => {
@@ -178,11 +187,17 @@ impl Neighbour {
             None
         } else if sent.is_broadcast() {
             self.excuse_broadcast(at)
+                .or_else(|| self.excuse_check_after_loss(at, losses))
         } else {
             self.excuse_unicast(at, to, is_next_hop)
         };
         if sent.is_broadcast() && !replied.is_empty() {
             self.last_resolution = Some((at, replied.clone()));
+            for (mac, path) in &self.paths {
+                if path.check.is_some_and(|check| check.is_open(at)) && !replied.contains(mac) {
+                    losses.insert(*mac, at);
+                }
+            }
         }
         for mac in proven {
             let path = self.paths.entry(*mac).or_default();
@@ -212,6 +227,29 @@ impl Neighbour {
         }
     }
 
+    /// A check sends no unicast probe if its MAC used to answer, and has just lost another address.
+    fn excuse_check_after_loss(
+        &mut self,
+        at: Duration,
+        losses: &BTreeMap<Mac, Duration>,
+    ) -> Option<Limit> {
+        for (mac, path) in &mut self.paths {
+            let has_just_lost = losses
+                .get(mac)
+                .is_some_and(|loss| at < *loss + LOSS_TIME + JITTER);
+            if has_just_lost && path.has_answered && path.admits_check(at, self.has_answered) {
+                path.start_check(Check {
+                    limit: Limit::HealingProbes,
+                    started: at,
+                    unicasts_left: 0,
+                    broadcasts_left: BROADCASTS_PER_CHECK - 1,
+                });
+                return Some(Limit::HealingProbes);
+            }
+        }
+        None
+    }
+
     fn excuse_unicast(&mut self, at: Duration, mac: Mac, is_next_hop: bool) -> Option<Limit> {
         let is_urgent = self.has_silent_successor(mac);
         let may_be_better = self.may_be_better(at, mac);
@@ -235,6 +273,8 @@ impl Neighbour {
         }
         let (limit, unicasts) = if path.admits_retry(at) {
             (Limit::HealingProbes, 1)
+        } else if path.has_missed_replacement() && path.admits_check(at, self.has_answered) {
+            (Limit::HealingProbes, UNICASTS_PER_CHECK)
         } else if path.admits_probe_of_replaced(at, is_urgent) {
             return Some(Limit::ReplacedMacProbes);
         } else if is_next_hop && path.admits_routine_probe(at) {
@@ -246,9 +286,7 @@ impl Neighbour {
         } else {
             return None;
         };
-        path.checked_at = Some(at);
-        path.retries.last = Some(at.saturating_sub(JITTER));
-        path.check = Some(Check {
+        path.start_check(Check {
             limit,
             started: at,
             unicasts_left: unicasts - 1,
@@ -355,6 +393,18 @@ impl Path {
             is_total,
             ..lasting.unwrap_or(Silence::new(at, is_total))
         });
+    }
+
+    fn start_check(&mut self, check: Check) {
+        self.checked_at = Some(check.started);
+        self.retries.last = Some(check.started.saturating_sub(JITTER));
+        self.check = Some(check);
+    }
+
+    /// Whether a router has kept this MAC after another one replied, as when OVN's meter drops the reply.
+    fn has_missed_replacement(&self) -> bool {
+        self.replaced
+            .is_some_and(|replaced| self.last_packet > Some(replaced.since + JITTER))
     }
 
     /// Whether the MAC has just left a packet unanswered.

@@ -216,3 +216,27 @@ fn reply_or_announcement_ends_the_probes_of_a_replaced_mac() {
     wire.play("move a4 h2; send a4 h2 announcement");
     assert_eq!(wire.allowed_seconds(3..30, None, |_, _| {}), [0; 0]);
 }
+
+#[test]
+fn mac_that_a_router_has_kept_after_another_reply_gets_one_whole_check() {
+    let mut wire = Wire::new(Address::A4);
+    wire.request(0, BROADCAST, Some(NEW));
+    unanswered(&mut wire, 2000);
+    let probes = [2700, 3100, 4400].map(|at| wire.request(at, OLD.mac(), None));
+    assert_eq!(probes, [true; 3]);
+    let broadcasts = [4800, 4900, 5000].map(|at| wire.request(at, BROADCAST, None));
+    assert_eq!(broadcasts, [true, true, false]);
+}
+
+#[test]
+fn check_begins_with_a_broadcast_only_just_after_the_mac_has_lost_another_address() {
+    for (at, is_allowed) in [(5000, true), (15_000, false)] {
+        let mut wire = Wire::new(Address::A4);
+        wire.replace_mac();
+        wire.address = Address::B4;
+        healthy(&mut wire, 2100);
+        assert!(!wire.request(2200, BROADCAST, Some(OLD)));
+        unanswered(&mut wire, at - 100);
+        assert_eq!(wire.request(at, BROADCAST, Some(OLD)), is_allowed);
+    }
+}
