@@ -95,12 +95,13 @@ pub(super) const SUMMARY_ROWS: [(&str, &str); 8] = [
 
 /// The charts included in docs/reference/performance.md, chosen to help users make decisions. The
 /// HTML report includes every chart.
-pub(super) const MANUAL_CHARTS: [&str; 22] = [
+pub(super) const MANUAL_CHARTS: [&str; 23] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
     "ping-new-nothing",
     "ping-together-nothing",
+    "ping-many-nothing",
     "ping-paired-nothing",
     "hosts-retries",
     "hosts-rows",
