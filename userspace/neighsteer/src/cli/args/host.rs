@@ -37,7 +37,7 @@ pub struct HostArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RepresentorArgs {
     /// On a DPU: the bridge port that leads to the host. BRIDGE defaults to the default network's
-    /// bridge. Repeatable [default: found in sysfs]
+    /// bridge. Repeatable [default: the port that ovnkube-node uses, or else from sysfs]
     #[arg(
         long,
         value_name = "[BRIDGE=]INTERFACE",

@@ -58,8 +58,8 @@ use crate::{
 #[command(after_help = "\
 Like arping and ndisc6, this command probes the neighbour. It sends up to three requests from the \
 node's address, which requires the NET_RAW capability. If the reply's MAC differs from the \
-router's binding, it sends up to seven more to detect load sharing. If the routers' current MAC \
-still answers, the last request goes to that MAC, so that the routers keep it. The output lists \
+router's binding, it sends up to seven more to detect load sharing. If several MACs reply, the \
+routers get the one that last answered traffic, or else keep theirs. The output lists \
 each row that the probe changed. With --passive or --from, nothing is sent.
 
 The exit code is 0 if every check passed, 1 if a check failed, and 2 if a check was inconclusive. \
