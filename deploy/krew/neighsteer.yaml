@@ -13,9 +13,9 @@ spec:
     an address, which nodes have too many networks for ARP and IPv6
     neighbour discovery (NDP) to work, and support bundles.
   caveats: |
-    The cluster needs the neighsteer agents. You need the rights to list
-    their pods and to forward their ports; pause, resume, check, doctor,
-    audit, bundle and a why that probes need exec.
+    Except with --from, the cluster needs the neighsteer agents. You need
+    the rights to list their pods and to forward their ports. All commands
+    but status, incidents, neighbors and why --passive also need exec.
     For completion, link kubectl_complete-neighsteer from the plugin's
     folder in krew's store into PATH.
   platforms:

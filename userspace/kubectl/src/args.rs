@@ -25,7 +25,7 @@ Examples:
   kubectl neighsteer check --from must-gather.local.1
 
 Exit codes: 0 nothing was found, 1 something was found or a node did not
-answer, 2 the command failed. Run with --help for all flags."
+answer, 2 the command failed."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -102,6 +102,12 @@ pub(crate) enum Command {
     /// Say why a pod cannot reach an address
     Why(Why),
     /// Say which nodes need steering, using the agents or a must-gather (--from)
+    #[command(after_long_help = "\
+Columns:
+  STEP       what the node needs, such as nothing, heal or steer
+  AT-ONCE    how many addresses can move together before routers miss a MAC
+  RESUBMITS  Open vSwitch's flow lookups for one frame; the limit is 4096
+  ROOM       how many more networks fit without steering")]
     Check,
     /// Check on each node that everything is in place for the agent
     Doctor,
@@ -109,7 +115,7 @@ pub(crate) enum Command {
     Audit(BridgeArgs),
     /// Show which gateway routers lack a MAC binding
     Bindings(BridgeArgs),
-    /// Make the selected agents remove their flows and rows, until `resume` or a reboot
+    /// Stop steering and healing on the selected nodes, until `resume` or a reboot
     Pause {
         /// Pause every node. Without this flag, --node or --node-selector is required
         #[arg(long)]

@@ -205,11 +205,12 @@ pub struct MirrorArgs {
         env = "NEIGHSTEER_MIRROR"
     )]
     to: MirrorTo,
-    /// Write no flows to OVN's integration bridge. --mirror auto then works like --mirror asked
+    /// Do not let followers use the source's bindings, which takes flows on OVN's integration
+    /// bridge. --mirror auto then works like --mirror asked
     #[arg(long, env = "NEIGHSTEER_NO_SHARED_LOOKUP", switch())]
     no_shared_lookup: bool,
-    /// The time before a follower's row is refreshed again. At most three quarters of the age
-    /// threshold [default: half of the age threshold]
+    /// The time before a follower's row is refreshed again. At most three quarters of the routers'
+    /// `mac_binding_age_threshold` [default: half of that threshold]
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_COOLDOWN",

@@ -98,6 +98,17 @@ mod tests {
         }
     }
 
+    /// clap wraps the text for the terminal, so a line break inside a sentence leaves a stub.
+    #[test]
+    fn help_texts_have_no_line_break_inside_a_sentence() {
+        for command in Cli::command().get_subcommands() {
+            let text = command.get_after_help().map(ToString::to_string);
+            for line in text.iter().flat_map(|text| text.lines()) {
+                assert!(!line.starts_with(char::is_lowercase), "{line}");
+            }
+        }
+    }
+
     #[test]
     fn rare_settings_appear_only_in_long_help() {
         let short = help("neighsteer agent -h");

@@ -30,8 +30,8 @@ const DECISION_NOTE: &str = "note: the decision column shows what the steering f
 /// The flags of `neighsteer attach`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-For an interface in another network namespace, use nsenter. `ip netns exec` mounts a temporary /sys,
-so the pinned eBPF objects would be lost when the command exits.
+For an interface in another network namespace, use nsenter. `ip netns exec` mounts a temporary \
+/sys, so the pinned eBPF objects would be lost when the command exits.
 On a DPU's representor, frames from the host are counted as egress.
 
 Examples:

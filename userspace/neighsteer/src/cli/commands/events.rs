@@ -28,8 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The agent records an event when it first sees a host with a given address and MAC, when a frame
-fails a check, when it repairs a stale MAC, and when a redirect starts or ends after a failover.
+The agent records an event when it first sees a host with a given address and MAC, when a frame \
+fails a check, when it repairs a stale MAC, and when a redirect starts or ends after a failover. \
 It keeps the last 2,000 events.
 
 Examples:

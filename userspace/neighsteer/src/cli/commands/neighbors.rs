@@ -33,12 +33,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The flags of `neighsteer neighbors`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-If several MACs claim an address, each gets its own line, most recent first. `port` is the port on
-which the MAC's frames arrive. `routers` counts the gateway routers that have this MAC, and `other`
-counts those that have a different one. `shared` marks MACs that serve an address together, such as
+If several MACs claim an address, each gets its own line, most recent first. `port` is the port on \
+which the MAC's frames arrive. `routers` counts the gateway routers that have this MAC, and `other` \
+counts those that have a different one. `shared` marks MACs that serve an address together, such as \
 load-sharing routers.
 
-The JSON output also includes data from the host's kernel, the Node object and the bridge's
+The JSON output also includes data from the host's kernel, the Node object and the bridge's \
 forwarding table. Its `record` field lists the evidence by kind.
 
 Examples:

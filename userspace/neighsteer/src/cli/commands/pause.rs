@@ -28,9 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The flags of `neighsteer pause` and `neighsteer resume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A paused agent removes its flows, meters and scan limits, the static bindings of node IPs, and the no-flood flags and
-FDB entries that only it needs. It neither mirrors nor heals. The eBPF program keeps counting. The agent stays
-paused when it restarts, until `resume` or a reboot of the node.
+A paused agent removes its flows, meters and scan limits, the static bindings of node IPs, and the \
+no-flood flags and FDB entries that only it needs. It neither mirrors nor heals. The eBPF program \
+keeps counting. The agent stays paused when it restarts, until `resume` or a reboot of the node.
 
 Both commands wait up to 15 seconds for the change to take effect. The exit code is 1 if it has not.
 

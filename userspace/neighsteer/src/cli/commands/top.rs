@@ -58,7 +58,7 @@ const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", "
 /// The flags of `neighsteer top`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Use the up and down keys to scroll through the neighbours, and q to quit. The dashboard fits an
+Use the up and down keys to scroll through the neighbours, and q to quit. The dashboard fits an \
 80x24 terminal and does not need colour.
 
 Example:

@@ -62,8 +62,9 @@ const OBSERVING_NOTE: &str =
 #[command(after_help = "\
 This command works without an agent. It first prints a verdict on whether each bridge needs \
 healing or steering, based on OVN's meter and the resubmit limit.
-The exit code is 1 if there is a finding. If the agent is not steering, fan-out is listed, but \
-only affects the exit code if a reply or an announcement exceeds the limit.
+
+The exit code is 1 if there is a finding, so also for a bridge that is not steered. Beside an agent \
+that observes, such a bridge gives 1 only if a reply or an announcement exceeds the limit.
 
 Examples:
   neighsteer audit

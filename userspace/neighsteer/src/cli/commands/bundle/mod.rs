@@ -30,8 +30,8 @@ use crate::cli::{
 /// The flags of `neighsteer bundle`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Unreadable parts produce a warning and are listed in the archive's manifest.json. The exit code is 2 if
-neither the agent nor a database answers.
+Unreadable parts produce a warning and are listed in the archive's manifest.json. The exit \
+code is 2 if neither the agent nor a database answers.
 
 Examples:
   neighsteer bundle

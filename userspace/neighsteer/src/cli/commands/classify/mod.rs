@@ -32,8 +32,9 @@ const MAX_NDP_HEADER: usize = 40;
 /// The flags of `neighsteer classify`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Reads pcap and pcapng, also with gzip; the hex dumps of tcpdump -xx, Wireshark, xxd, hexdump -C and od -tx1; and
-one frame in hex on each line. Frames that were captured on `any` have no destination MAC, so they get no decision.
+Reads pcap and pcapng, also with gzip; the hex dumps of tcpdump -xx, Wireshark, xxd, hexdump -C \
+and od -tx1; and one frame in hex on each line. Frames that were captured on `any` have no \
+destination MAC, so they get no decision.
 
 Examples:
   tcpdump -i eth0 -Uw - 'arp or icmp6' | neighsteer classify --bridge-mac 02:42:ac:12:00:03

@@ -22,8 +22,8 @@ This command removes
 * northbound Static_MAC_Binding rows that neighsteer wrote. Other rows stay, and are listed with the commands that delete them
 * scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
 
-Southbound MAC_Binding rows stay until OVN ages them out. If OVN-Kubernetes itself steers a bridge, its no-flood flags,
-FDB entries and static bindings stay, because OVN-Kubernetes needs them.
+Southbound MAC_Binding rows stay until OVN ages them out. If OVN-Kubernetes itself steers a bridge, \
+its no-flood flags, FDB entries and static bindings stay, because OVN-Kubernetes needs them.
 
 Examples:
   neighsteer cleanup --dry-run

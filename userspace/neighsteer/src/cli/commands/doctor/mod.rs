@@ -45,8 +45,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The flags of `neighsteer doctor`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command checks the running agent's settings, or the configuration file if no agent is running. Flags override
-them. The exit code is 1 if a check finds an error.
+This command checks the running agent's settings, or the configuration file if no agent is running. \
+Flags override them. The exit code is 1 if a check finds an error.
 
 Examples:
   neighsteer doctor
