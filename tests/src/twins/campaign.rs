@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 
 use super::diagnoses::{Diagnoses, diagnose};
 use super::generate::generate;
-use super::history::{Address, History};
+use super::history::History;
 use super::judge::{Difference, Kind, Verdict, judge};
 use super::node::{Mode, Node};
 use super::record::Record;
@@ -28,9 +28,9 @@ const CONFIRMATIONS: usize = 2;
 /// Maximum number of reruns. A race in the agent tends to reproduce, whereas noise rarely hits the
 /// same step twice.
 const RERUNS: usize = 3;
-/// Further plays without the agent for a loss on an address block. A block exceeds OVN's meter, so
-/// chance decides how many connections need a retry, and three plays do not show that range.
-const BLOCK_BASELINES: usize = 8;
+/// Further plays without the agent for a loss on an address whose replies may exceed OVN's meter.
+/// Chance then decides how many connections need a retry, and three plays do not show that range.
+const METERED_BASELINES: usize = 8;
 
 /// A history with a name for use in reports.
 #[derive(Debug, Clone)]
@@ -329,11 +329,12 @@ impl Twins<'_> {
     fn confirm(&mut self, first_run: &TwinRun) -> Result<RerunResult> {
         let mut suspects: Vec<_> = first_run.verdict.differences.iter().collect();
         let mut baselines = vec![first_run.without_agent.clone()];
-        let is_loss_on_block = |suspect: &&Difference| {
-            suspect.kind == Kind::Reachability && suspect.address.is_some_and(Address::is_block)
+        let may_exceed_meter = |address| first_run.history.may_exceed_meter(address);
+        let is_metered_loss = |suspect: &&Difference| {
+            suspect.kind == Kind::Reachability && suspect.address.is_some_and(may_exceed_meter)
         };
-        if suspects.iter().any(is_loss_on_block) {
-            for _ in 0..BLOCK_BASELINES {
+        if suspects.iter().any(is_metered_loss) {
+            for _ in 0..METERED_BASELINES {
                 baselines.push(self.baseline.play(&first_run.history)?);
             }
         }

@@ -90,6 +90,12 @@ impl History {
         self.steps.iter().any(Step::has_host_traffic)
     }
 
+    /// Whether one step's frames for `address` may exceed OVN's meters. A block always does. On a
+    /// large lab, two fanned-out ARP replies are enough.
+    pub(super) fn may_exceed_meter(&self, address: Address) -> bool {
+        address.is_block() || (self.udns > DEFAULT_UDNS && !address.is_ipv6())
+    }
+
     /// Returns the UDN count and `has_large_localnet`. Histories of equal size can share a lab.
     pub(super) fn size(&self) -> LabSize {
         LabSize {
