@@ -19,8 +19,8 @@ use super::record::Record;
 /// The followers that behave differently in the control run, keyed by step index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Control {
-    /// Followers that did not need to send a request while the source's row was wrong. Their pods
-    /// stay silent in the control run.
+    /// Followers that did not need to send a request while the source's row or the host's entry
+    /// was wrong. Their pods stay silent in the control run.
     pub(super) skipped_requests: BTreeMap<usize, Networks>,
     /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted
     /// first.

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{
-    Address, Agent, AgentStep, FrameKind, History, Host, MAX_BUFFERED, MAX_UDNS, SOURCE, Step,
-    is_follower,
+    Address, Agent, AgentStep, FrameKind, HOST_NETWORK, History, Host, MAX_BUFFERED, MAX_UDNS,
+    SOURCE, Step, is_follower,
 };
 use super::hosts::Hosts;
 use super::pods::RETRY;
@@ -523,13 +523,16 @@ impl LimitTracker {
         Some(Limit::AgentDead.excuse_for(pings.time_until(self.lease_end)))
     }
 
-    /// Whether the source's row stays wrong because this follower has no need to send the request
-    /// that would correct it.
-    pub(super) fn leaves_source_stale(&self, pings: &PingComparison<'_>) -> bool {
+    /// Whether the source's row or the host's entry stays wrong because this follower has no need
+    /// to send the request that would correct it.
+    pub(super) fn leaves_source_or_host_stale(&self, pings: &PingComparison<'_>) -> bool {
         let with = pings.with;
-        let source = with.rows.get(&SOURCE);
+        let is_stale = |network: u8| {
+            let mac = with.rows.get(&network);
+            mac.is_some_and(|mac| !self.hosts.accepts(pings.address, *mac))
+        };
         pings.is_steered()
-            && source.is_some_and(|mac| !self.hosts.accepts(pings.address, *mac))
+            && (is_stale(SOURCE) || is_stale(HOST_NETWORK))
             && (with.static_mac.is_some() || self.mac_in_use(with, pings.network).is_some())
     }
 

@@ -133,7 +133,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             };
             // Note which followers send no request with the agent and which send an
             // extra one, so that a control run can imitate them.
-            let skipped_request = tracker.leaves_source_stale(&pings);
+            let skipped_request = tracker.leaves_source_or_host_stale(&pings);
             let sent_extra_request = || tracker.limit_for_proxy_request(&pings).is_some();
             if skipped_request {
                 control

@@ -389,6 +389,30 @@ fn source_loss_is_judged_against_control_run() {
 }
 
 #[test]
+fn host_loss_is_judged_against_control_run_if_source_has_no_row() {
+    let mut twins = Twins::parse("agent start; move peer4 h3; ping peer4 1,host")
+        .reply_ms([Some(5), Some(2005)])
+        .follower_row([H2, H2])
+        .sent_by_host()
+        .reply_ms([Some(5), Some(2005)])
+        .static_binding(Host(2));
+    let control = judge(&twins.history, &twins.without, &twins.with)
+        .control
+        .unwrap();
+    assert_eq!(
+        control.modified_history(&twins.history).to_string(),
+        "agent start; move peer4 h3; ping peer4 host"
+    );
+
+    let answered = twins.without.clone();
+    let lost = twins.with.clone();
+    control.attach_results(&mut twins.without, &twins.history, &answered);
+    assert_eq!(twins.verdict().0, [Kind::Reachability]);
+    control.attach_results(&mut twins.without, &twins.history, &lost);
+    assert_eq!(twins.verdict(), excused_by(Limit::StaticBinding));
+}
+
+#[test]
 fn pool_may_retry_once_after_shared_lookup_is_removed() {
     for (step, reply, expected) in [
         // Pausing removes the shared lookup, so the follower has to resolve the neighbour itself.
