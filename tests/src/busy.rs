@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     lab::{BRIDGE, Builder, Daemon, GATEWAY_MAC, Lab, MacBinding, Network, Release},
-    rig::{Rig, STEER},
+    rig::{Rig, STEER, eventually},
     southbound::now,
     stream::with_background_task,
 };
@@ -223,6 +223,14 @@ pub fn assert_few_revalidations(builder: Builder) {
         bridge["service_addresses"] == 100
     });
     rig.wait_for_lookup(BRIDGE, "active");
+    // If a new router announces itself before the agent's first lease, the bridge learns a flow in
+    // table 52. That flow expires after 12 s, which is a cost of the start and not of steady traffic.
+    rig.wait_for_lease();
+    eventually("the learnt reply flows to expire", || {
+        let flows = rig.lab.flows(BRIDGE).unwrap();
+        let learnt = flows.into_iter().find(|flow| flow.contains(" table=52,"));
+        learnt.map_or(Ok(()), Err)
+    });
 
     let phase_seconds = 20;
     let phases = node.measure(phase_seconds).unwrap();
