@@ -57,7 +57,8 @@ fn deliver(pair: &VethPair, sending_interface: &str, interface: &str, frames: &[
                 Err(packet_count())
             }
         };
-        wait_until(TIMEOUT, "the frames to be counted", probe).unwrap();
+        let what = format!("{expected} frames to be counted on {interface}");
+        wait_until(TIMEOUT, what, probe).unwrap();
     }
 }
 

@@ -211,13 +211,14 @@ impl Drop for VethPair {
     }
 }
 
-/// Brings an interface up, and waits until every interface with a carrier can send. The kernel
-/// activates the other end of a veth pair up to a second later, and drops its frames until then.
+/// Brings an interface up, and waits until every veth with a carrier can send. The kernel activates
+/// the other end of a veth pair later, and drops its frames until then. That takes seconds while
+/// another test creates many links, and a new link's state is `UNKNOWN` meanwhile, not `DOWN`.
 pub fn bring_up(interface: &str) {
     ip(&["link", "set", interface, "up"]);
     wait_until(TIMEOUT, "all links with a carrier to be up", || {
-        let links = run("ip", &["-oneline", "link", "show"]);
-        let is_pending = |link: &str| link.contains("LOWER_UP") && link.contains("DOWN mode");
+        let links = run("ip", &["-oneline", "link", "show", "type", "veth"]);
+        let is_pending = |link: &str| link.contains("LOWER_UP") && !link.contains("state UP");
         if links.lines().any(is_pending) {
             Err(links)
         } else {
