@@ -35,7 +35,7 @@ cargo xtask bench --report --from docs/reference/performance/run.json
 const VARIANTS_TABLE: &str = "\
 | Variant | What runs |
 | --- | --- |
-| no agent | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. A single ping is the exception: it comes from the default network, and only that router gets the reply |
+| no agent | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. A single ping and the connections to 24 new neighbours are the exceptions: they come from the default network, and only that router gets the replies |
 | neighsteer (default) | A steering agent with its default settings |
 | neighsteer (observer) | An agent that does not steer |
 | neighsteer (asked) | The agent with `--mirror asked` |

@@ -281,6 +281,7 @@ fn readme_figures_match_committed_run() {
         ("stale-mac", 1, "s", "60 s"),
         ("ping-new-nothing", 0, "ms", "10 s"),
         ("ping-together-nothing", 0, "ms", "10 s"),
+        ("ping-many-nothing", 0, "ms", "10 s"),
     ] {
         let cell = |variant: &str| match median(chart, variant, &network_count) {
             Some(value) => format!("{value:.decimals$} {unit}"),
