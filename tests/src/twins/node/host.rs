@@ -8,6 +8,8 @@ use crate::twins::history::History;
 
 /// Linux's default for `delay_first_probe_time`, in seconds.
 const DEFAULT_PROBE_DELAY: &str = "5";
+/// Linux's default for `base_reachable_time_ms`.
+const DEFAULT_REACHABLE_TIME: &str = "30000";
 const ONE_DAY: &str = "86400";
 
 pub(super) fn add_default_routes(lab: &Lab) -> Result<()> {
@@ -30,6 +32,10 @@ pub(super) fn reset_neighbours(lab: &Lab, history: &History) -> Result<()> {
     for family in ["ipv4", "ipv6"] {
         let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
         host.sysctl(&key, delay)?;
+        // Linux draws a reachable time of 15 to 45 s, and keeps it for five minutes unless this
+        // value is written. Without a new draw, a rerun would confirm a difference that is chance.
+        let key = format!("net/{family}/neigh/{BRIDGE}/base_reachable_time_ms");
+        host.sysctl(&key, DEFAULT_REACHABLE_TIME)?;
     }
     Ok(host.ip(&format!("neigh flush dev {BRIDGE}\n"))?)
 }
