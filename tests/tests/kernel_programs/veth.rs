@@ -212,8 +212,8 @@ impl Drop for VethPair {
 }
 
 /// Brings an interface up, and waits until every veth with a carrier can send. The kernel activates
-/// the other end of a veth pair later, and drops its frames until then. That takes seconds while
-/// another test creates many links, and a new link's state is `UNKNOWN` meanwhile, not `DOWN`.
+/// the other end of a veth pair later, and drops its frames until then. Until the activation, a new
+/// link's state can be `UNKNOWN` instead of `DOWN`, so only `UP` counts as ready.
 pub fn bring_up(interface: &str) {
     ip(&["link", "set", interface, "up"]);
     wait_until(TIMEOUT, "all links with a carrier to be up", || {

@@ -19,7 +19,7 @@ pub(super) fn add_default_routes(lab: &Lab) -> Result<()> {
     ))?)
 }
 
-/// Removes the host's dynamic neighbour entries, and sets whether it probes the next ones.
+/// Removes the host's dynamic neighbour entries, and sets the timers for the next ones.
 pub(super) fn reset_neighbours(lab: &Lab, history: &History) -> Result<()> {
     // The reply to the host's probe also corrects the routers, which is how a node without the
     // agent recovers. A history without the host's traffic shows what happens without that help.
