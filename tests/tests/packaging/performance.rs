@@ -279,7 +279,7 @@ fn readme_figures_match_committed_run() {
     for (chart, decimals, unit, timeout) in [
         ("failover", 0_usize, "ms", "10 s"),
         ("stale-mac", 1, "s", "60 s"),
-        ("ping-new-nothing", 0, "ms", "10 s"),
+        ("ping-paired-nothing", 0, "ms", "10 s"),
         ("ping-together-nothing", 0, "ms", "10 s"),
         ("ping-many-nothing", 0, "ms", "10 s"),
     ] {
