@@ -9,6 +9,8 @@ pub(super) const HEAL_ALL: &str =
     "helm upgrade … --set heal=true --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const STEER_ONE: &str =
     "helm upgrade … --set steer=true --set neighsteer-node.updateStrategy=OnDelete";
+pub(super) const STEER_ALL: &str =
+    "helm upgrade … --set steer=true --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const UPDATE_ALL: &str =
     "helm upgrade … --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const OBSERVE: &str =
@@ -79,6 +81,7 @@ mod tests {
             HEAL_ONE,
             HEAL_ALL,
             STEER_ONE,
+            STEER_ALL,
             UPDATE_ALL,
             OBSERVE,
             UPGRADE_ONE,

@@ -118,7 +118,7 @@ pub(super) fn steer_one(context: &StepContext) -> Result<()> {
 }
 
 pub(super) fn steer_all(context: &StepContext) -> Result<()> {
-    change_all_nodes(context, docs::UPDATE_ALL, "steering")?;
+    change_all_nodes(context, docs::STEER_ALL, "steering")?;
     context.expect_agents(Mode::Steer, IMAGE)?;
     expect_steering_count(context, context.cluster.nodes.len())
 }
