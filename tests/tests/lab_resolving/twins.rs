@@ -245,6 +245,19 @@ fn former_holder_that_still_replies_costs_the_host_nothing() {
     assert_cases_pass(Release::Master, &[Mode::Auto, Mode::Heal], &[case]);
 }
 
+/// The agent reads the eBPF counters every 2 s, and finds the hung MAC's reply to its own probe there.
+#[test]
+fn static_bindings_do_not_return_to_a_hung_mac() {
+    let failover = |peer| {
+        format!(
+            "talk {peer} 1,host 1; share {peer} h1; hang {peer} h2; \
+             send {peer} h1 request-for-node; talk {peer} 1,host 5"
+        )
+    };
+    let failovers = ["peer4", "peer6"].map(failover).join("; ");
+    assert_no_regression(&[&format!("agent start; {failovers}")]);
+}
+
 /// Asserts that the history shows no regression, and that with the agent each `talk` that directly
 /// follows a `move` gets replies within `limit`.
 fn assert_moves_heal_within(limit: Duration, history: &str) {

@@ -13,6 +13,10 @@ use crate::{
     time::{Millis, Now},
 };
 
+/// How far a [`Clock`] can be behind the eBPF program's timestamp of the same moment. The clock
+/// starts from the kernel's coarse time, whose tick is up to 10 ms, and rounds down.
+pub(crate) const MAX_CLOCK_LAG_MS: u64 = 20;
+
 /// Provides monotonic and wall-clock time. The state machines never read a clock directly; the
 /// caller passes them a timestamp from here.
 #[derive(Clone, Debug)]

@@ -21,7 +21,7 @@ use super::static_rows::{
 };
 use crate::{
     agent::{
-        clock::Clock,
+        clock::{Clock, MAX_CLOCK_LAG_MS},
         config::{Config, Connection, NodeConfig},
         db::{connect::Databases, locks::lock_name},
         errors::format_error_chain,
@@ -358,13 +358,14 @@ impl NodeBindings {
         );
     }
 
-    /// Records the frames among `events` that claim a node's address.
+    /// Records the frames among `events` that claim a node's address. The eBPF program's counters
+    /// then start no verification for these frames or for earlier ones.
     pub(crate) fn record_claims(
         &mut self,
         bridge: &Arc<str>,
         events: impl Iterator<Item = (IpAddr, Event)>,
     ) {
-        let now = self.clock.now().at;
+        let now = self.clock.now().at.after(MAX_CLOCK_LAG_MS);
         for (ip, mac) in events.filter_map(|(ip, event)| Some((ip, event.sender()?))) {
             self.macs.record_claim(bridge, ip, mac, now);
         }

@@ -213,6 +213,9 @@ impl Driver {
         let Some(nodes) = &mut self.nodes else {
             return false;
         };
+        // The counters still hold the old MAC's replies to our probes, which must not undo the change.
+        let reply = replier.map(|mac| (ip, Event::Reply(mac)));
+        nodes.record_claims(bridge, reply.into_iter());
         if !nodes.macs.on_verified(bridge, ip, replier) {
             return false;
         }
