@@ -119,7 +119,7 @@ impl NeighbourTable {
             replaced.due = replaced.due.min(now.after(ANSWER_TIMEOUT_MS));
             self.store(ip, entry);
         }
-        if !entry.state.allows_check(mac) {
+        if !self.allows_check(entry.state, (ip, mac), view, now) {
             return;
         }
 
@@ -136,6 +136,14 @@ impl NeighbourTable {
             self.store(ip, entry);
             self.updates.push(Update::Probe(probe));
         }
+    }
+
+    /// Whether a check of `target` may start. A better MAC does not wait for a node's verification,
+    /// because each of its claims would start another one, which a hung MAC wins by replying.
+    fn allows_check(&self, state: State, target: Target, view: &impl View, now: Millis) -> bool {
+        let (_, mac) = target;
+        state.allows_check(mac)
+            || (matches!(state, State::Disputed { .. }) && self.has_better_mac(target, view, now))
     }
 
     /// Returns the probe that starts the next check of a silent path.
@@ -296,7 +304,9 @@ impl NeighbourTable {
             }
             Trigger::Silence(..) | Trigger::Interval => {}
         }
-        if !entry.state.allows_check(mac) || !is_check_needed(ip, mac, probe.trigger, view, now) {
+        if !self.allows_check(entry.state, (ip, mac), view, now)
+            || !is_check_needed(ip, mac, probe.trigger, view, now)
+        {
             return false;
         }
         if is_first && !self.start_check(ip, entry, probe, view, now) {

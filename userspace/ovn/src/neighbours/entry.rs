@@ -197,7 +197,10 @@ impl Entry {
         if let Event::Claim(mac) = event
             && previous.check().is_none_or(|(old, _)| old != mac)
         {
-            self.replaced = None;
+            // Static bindings follow no claim, so a replaced claimant still needs its probes.
+            let is_node = matches!(self.state, State::Disputed { .. } | State::Verifying { .. });
+            self.replaced
+                .take_if(|replaced| !(is_node && replaced.has(mac)));
             self.outage = None;
             self.disturbing_checks = 0;
         }

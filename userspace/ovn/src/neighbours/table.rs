@@ -184,8 +184,9 @@ impl NeighbourTable {
             is_mirrored: event.sender().is_some_and(|mac| view.is_mirrored(ip, mac)),
             is_settled: event == Event::Timer && mac.is_none_or(is_settled),
             has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS),
+            // With static bindings, the source's row does not show which MAC the followers use.
             is_back: replier
-                .zip(mac)
+                .zip(binding.map(|binding| binding.mac).or(mac))
                 .is_some_and(|(replier, mac)| ranking.gives_back(replier, mac)),
             is_asked: entry.asked.is_some_and(|(mac, at)| {
                 Some(mac) == replier && now.since(at) < SLOW_RETRANSMIT_MS

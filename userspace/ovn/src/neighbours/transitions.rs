@@ -30,6 +30,7 @@
 //! | split | the source's MAC does not reply | claimed, with the followers' MAC |
 //! | split | the source's row is deleted | stale |
 //! | any | another MAC claims the address of a node with static bindings, or would move it | disputed |
+//! | disputed | healing starts a check, and another MAC ranks higher | switching |
 //! | disputed | the timer fires | verifying: the Node object's MAC, then the rows', then the claimant |
 //! | verifying | the MAC replies | moved; stale if the rows have that MAC |
 //! | verifying | the last MAC times out | disputed; stale after five retries |
@@ -149,9 +150,16 @@ pub(super) fn next(state: State, event: Event, facts: &Facts) -> Option<State> {
     let Some(binding) = facts.binding else {
         return next_for_neighbour(state, event, facts);
     };
+    let has_other_verification = match state {
+        Disputed { claimant, .. } => event.sender() != Some(claimant),
+        Verifying { .. } => true,
+        _ => false,
+    };
     // The ranking has chosen the sender, and its reply is the verification.
-    let is_chosen = matches!(state, Switching { new, .. } if event.replier() == Some(new));
-    if is_chosen || (facts.is_back && !matches!(state, Disputed { .. } | Verifying { .. })) {
+    if facts.is_back && !has_other_verification {
+        return Some(facts.keep(event.replier()?, binding.mac));
+    }
+    if matches!(state, Switching { new, .. } if event.sender() == Some(new)) {
         return next_for_neighbour(state, event, facts);
     }
     // The followers have this MAC already, even if the source has a claimant's.
