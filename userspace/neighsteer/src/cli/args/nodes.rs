@@ -19,8 +19,9 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
-    /// Where to read Node and UplinkState objects: `kubernetes`, or a file or directory of
-    /// manifests. They give the other nodes' addresses and MACs [default: none]
+    /// Where to read the other nodes' addresses and MACs: `kubernetes`, or a file or directory of
+    /// manifests. They are in Node objects and, for additional uplinks, in OVN-Kubernetes'
+    /// UplinkState objects [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
     nodes: Option<PathBuf>,
     /// The kubeconfig for the API server [default: the service account of the pod]
