@@ -357,7 +357,7 @@ impl NeighbourTable {
                 .and_then(|seen| seen.answered_at);
             since = traffic.silent_since.max(answered_at).unwrap_or(since);
             self.next_hops.forget_previous_mac(ip);
-            entry.host_frame = None;
+            (entry.host_frame, entry.follower_frame) = (None, None);
         }
         let is_retry = entry
             .failed_at(mac)

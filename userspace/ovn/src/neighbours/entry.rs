@@ -44,6 +44,8 @@ pub(super) struct Entry {
     pub(super) host_frame: Option<(Event, Millis)>,
     /// The sender of the last such frame that the source learns from without steering too.
     pub(super) source_frame: Option<(Mac, Millis)>,
+    /// The sender of the last such frame that the followers would learn from, until its trial.
+    pub(super) follower_frame: Option<(Mac, Millis)>,
     /// The MAC that has had the last unicast probe, and when.
     pub(super) asked: Option<(Mac, Millis)>,
     pub(super) last_check: Option<LastCheck>,
@@ -137,6 +139,7 @@ impl Entry {
         match (previous, self.state) {
             (_, State::Moved { old, new }) => {
                 (self.host_frame, self.source_frame) = (None, None);
+                self.follower_frame = None;
                 self.record_replaced(ip, (old, new), (previous, event), view, now);
             }
             // The check has found a real fault, so it does not count against later checks.
@@ -186,6 +189,9 @@ impl Entry {
             }
             (Event::Reply(_), State::Claimed { .. }) => self.host_frame = None,
             _ => {}
+        }
+        if let Event::Claim(mac) = event {
+            self.follower_frame = Some((mac, now));
         }
         if let Event::Claim(mac) | Event::Stray(mac, Stray::LearntBySource) = event {
             self.source_frame = Some((mac, now));

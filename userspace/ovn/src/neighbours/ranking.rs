@@ -7,7 +7,7 @@
 use std::{iter, net::IpAddr};
 
 use super::{
-    Event, NeighbourTable, Path, REPLY_WINDOW_MS, Stray, Trigger, View,
+    NeighbourTable, Path, REPLY_WINDOW_MS, Stray, Trigger, View,
     entry::{Entry, MAX_PAUSE_MS, RECENT_MS},
     states::{LATE_WRITE_MS, State},
 };
@@ -286,9 +286,7 @@ impl<V: View> Ranking<'_, V> {
             .silent_since
             .filter(|at| traffic.has_failed_since(*at))?;
         if view.static_binding(ip).is_some() {
-            let (Event::Claim(mac), at) = entry.host_frame? else {
-                return None;
-            };
+            let (mac, at) = entry.follower_frame?;
             return (since.since(at) < RECENT_MS).then_some(mac);
         }
 
