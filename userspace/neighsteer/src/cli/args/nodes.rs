@@ -20,8 +20,8 @@ use crate::{
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
     /// Where to read the other nodes' addresses and MACs: `kubernetes`, or a file or directory of
-    /// manifests. They are in Node objects and, for additional uplinks, in OVN-Kubernetes'
-    /// UplinkState objects [default: none]
+    /// manifests. They are in Node objects, or in UplinkState objects for a node's extra uplinks
+    /// [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
     nodes: Option<PathBuf>,
     /// The kubeconfig for the API server [default: the service account of the pod]
