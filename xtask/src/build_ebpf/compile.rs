@@ -125,6 +125,8 @@ pub(crate) fn cargo(
         .arg(workspace.manifest("ebpf"))
         // A separate target directory, because the compiler differs from the workspace's.
         .env("CARGO_TARGET_DIR", target_dir(workspace))
+        // Incremental compilation changes the objects' bytes.
+        .env("CARGO_INCREMENTAL", "0")
         .env("BPF_LINKER", &toolchain.linker)
         .env("RUSTC_WRAPPER", rustc_wrapper)
         // Cargo splits this variable at the ASCII unit separator.
