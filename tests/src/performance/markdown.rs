@@ -219,7 +219,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
     writeln!(
         text,
         "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. \
-         Without an agent, the single ping comes from the default network.\n"
+         Without an agent, single pings and the 24 connections come from the default network.\n"
     )
 }
 

@@ -70,12 +70,20 @@ const FLOWS: &str = "flows × CPUs";
 const STATIC_BINDINGS: &str = "static bindings";
 
 /// The rows of the report's summary table, as `(chart name, standalone title)`.
-pub(super) const SUMMARY_ROWS: [(&str, &str); 8] = [
+pub(super) const SUMMARY_ROWS: [(&str, &str); 10] = [
     ("lookups", "Resubmits for one ARP reply"),
     ("ping-new-nothing", "First ping to a new neighbour"),
     (
+        "ping-paired-nothing",
+        "First ping to a new neighbour, with alternating pings",
+    ),
+    (
         "ping-together-nothing",
         "14 connections at once to a new neighbour",
+    ),
+    (
+        "ping-many-nothing",
+        "Slowest connection to 24 new neighbours at once",
     ),
     (
         "ping-known-nothing",
