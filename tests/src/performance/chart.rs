@@ -224,9 +224,12 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         chart.draw_series(medians.map(marker_at))?;
         let ended_waits = figures.filter(|figure| figure.median.is_none());
         let crosses = ended_waits.map(|figure| {
+            // Left of the first column, the label would cover the numbers of the y axis.
+            let is_first_column = figure.x == *table.columns[0];
+            let label_x = if is_first_column { 10 } else { -70 };
             EmptyElement::at(point(figure, top))
                 + Cross::new((0, 0), 4, colour.stroke_width(2))
-                + Text::new(figure.missing_median(), (-70, 2), font(14))
+                + Text::new(figure.missing_median(), (label_x, 2), font(14))
         });
         chart.draw_series(crosses)?;
     }
