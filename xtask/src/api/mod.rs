@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The last release's commit. It also covers every API still supported from earlier releases.
-const BASELINE: &str = "228fe609";
+const BASELINE: &str = "6474b6a3";
 
 /// Directories containing the product crates. Test and tool crates have no stable API.
 const PRODUCT_DIRS: [&str; 2] = ["common", "userspace"];

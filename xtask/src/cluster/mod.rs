@@ -31,7 +31,7 @@ pub(crate) enum Subcommand {
         #[command(flatten)]
         options: ClusterOptions,
         /// A directory with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395,
-        /// cc9940c3, ca3b8118, 274af5ce and 228fe609 [default: they are built from git]
+        /// cc9940c3, ca3b8118, 274af5ce, 228fe609 and 6474b6a3 [default: they are built from git]
         #[arg(long, value_name = "FOLDER")]
         released: Option<PathBuf>,
         /// Run only these steps, by their numbers in the test's output

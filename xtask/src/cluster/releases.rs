@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::{exec, files, package::image, progress, workspace::Workspace};
 
 /// The version that each release reports, and its commit.
-const RELEASES: [(&str, &str); 7] = [
+const RELEASES: [(&str, &str); 8] = [
     ("0.1.0", "a98ed01"),
     ("0.1.0", "5ecc4e67"),
     ("0.2.0", "15b93395"),
@@ -13,6 +13,7 @@ const RELEASES: [(&str, &str); 7] = [
     ("0.4.0", "ca3b8118"),
     ("0.5.0", "274af5ce"),
     ("0.6.0", "228fe609"),
+    ("0.7.0", "6474b6a3"),
 ];
 
 /// Unpacks each release into the directory `VERSION-COMMIT`, and builds an image with the same tag.

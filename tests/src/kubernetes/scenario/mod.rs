@@ -36,7 +36,7 @@ struct Step {
 }
 
 /// The steps in order. Each starts from the state that the previous one left.
-const STEPS: [Step; 32] = [
+const STEPS: [Step; 33] = [
     Step {
         name: "a one-off `audit` from the image gives a verdict",
         run: one_off::audit,
@@ -180,6 +180,11 @@ const STEPS: [Step; 32] = [
     Step {
         name: "0.6.0 can be upgraded and rolled back",
         run: upgrades::from_0_6_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.7.0 can be upgraded and rolled back",
+        run: upgrades::from_0_7_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {

@@ -222,6 +222,12 @@ pub(super) fn from_0_5_0_and_back(context: &StepContext) -> Result<()> {
 pub(super) fn from_0_6_0_and_back(context: &StepContext) -> Result<()> {
     upgrade_and_roll_back(context, "neighsteer:0.6.0-228fe609")?;
     expect_healing(context)?;
+    rollout::upgrade_and_remove(context)
+}
+
+pub(super) fn from_0_7_0_and_back(context: &StepContext) -> Result<()> {
+    upgrade_and_roll_back(context, "neighsteer:0.7.0-6474b6a3")?;
+    expect_healing(context)?;
     context.run_documented(docs::GATE_ALL)?;
 
     rollout::change_first_node(context, docs::UPGRADE_ONE, "steering")?;
