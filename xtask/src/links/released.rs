@@ -3,18 +3,19 @@
 //! Never remove an entry, since those versions will keep printing it. If the content moves, leave a
 //! heading behind that links to the new location.
 
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 8] = [
     "docs/cluster.md#rights",
     "docs/dpu.md",
     "docs/install.md#do-i-have-this-problem",
     "docs/operating.md#a-tenant-that-scans",
     "docs/operating.md#from-observing-to-steering",
     "docs/reference/performance.md#cost-at-rest",
+    "docs/reference/plugin.md",
     "docs/rollout.md#upgrade-and-removal",
 ];
 
 /// Anchors on the troubleshooting page: incident causes first, then alerts.
-const TROUBLESHOOTING: [&str; 33] = [
+const TROUBLESHOOTING: [&str; 35] = [
     "address-disputed",
     "answer-lost",
     "bfd-down",
@@ -46,6 +47,8 @@ const TROUBLESHOOTING: [&str; 33] = [
     "neighsteerneedssteering",
     "neighsteernotattached",
     "neighsteernotconverged",
+    "neighsteerpaused",
+    "neighsteerreloadrefused",
     "neighsteersilent",
     "neighsteersuspended",
 ];
