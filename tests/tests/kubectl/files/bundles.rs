@@ -141,6 +141,8 @@ fn bundles_of_releases_open_with_their_findings() {
         ("0.5.0-needs-steering", "audit", EXIT_OK, "needs steering"),
         ("0.6.0-healthy", "audit", EXIT_OK, "is steered"),
         ("0.6.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
+        ("0.7.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.7.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
     ] {
         let workdir = Workdir::new();
         let manifest = unpack_recording(&workdir, name).join("manifest.json");
