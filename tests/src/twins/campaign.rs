@@ -16,8 +16,9 @@ use anyhow::{Context as _, Result};
 use super::diagnoses::{Diagnoses, diagnose};
 use super::generate::generate;
 use super::history::History;
-use super::judge::{Difference, Kind, Verdict, judge};
+use super::judge::{Difference, Verdict, judge};
 use super::node::{Mode, Node};
+use super::ranks;
 use super::record::Record;
 use super::shrink::shrink;
 use super::summary::{Finding, Outcome, Summary};
@@ -28,9 +29,6 @@ const CONFIRMATIONS: usize = 2;
 /// Maximum number of reruns. A race in the agent tends to reproduce, whereas noise rarely hits the
 /// same step twice.
 const RERUNS: usize = 3;
-/// Further plays without the agent for a loss on an address whose replies may exceed OVN's meter.
-/// Chance then decides how many connections need a retry, and three plays do not show that range.
-const METERED_BASELINES: usize = 8;
 
 /// A history with a name for use in reports.
 #[derive(Debug, Clone)]
@@ -324,20 +322,21 @@ impl Twins<'_> {
 
     /// Reruns a history to check whether its differences are reproducible.
     ///
-    /// OVN's meters drop packets unpredictably even without the agent, so a rerun only confirms a
-    /// difference if it does worse than every baseline run.
+    /// Both labs play equally often. A rerun only confirms a difference if it does worse than every
+    /// baseline run.
     fn confirm(&mut self, first_run: &TwinRun) -> Result<RerunResult> {
-        let mut suspects: Vec<_> = first_run.verdict.differences.iter().collect();
-        let mut baselines = vec![first_run.without_agent.clone()];
         let may_exceed_meter = |address| first_run.history.may_exceed_meter(address);
-        let is_metered_loss = |suspect: &&Difference| {
-            suspect.kind == Kind::Reachability && suspect.address.is_some_and(may_exceed_meter)
-        };
-        if suspects.iter().any(is_metered_loss) {
-            for _ in 0..METERED_BASELINES {
-                baselines.push(self.baseline.play(&first_run.history)?);
-            }
+        let (metered, unmetered): (Vec<_>, Vec<_>) = first_run
+            .verdict
+            .differences
+            .iter()
+            .partition(|suspect| suspect.address.is_some_and(may_exceed_meter));
+        if let Some((difference, run)) = self.confirm_by_rank(&first_run.history, metered)? {
+            return Ok(RerunResult::Confirmed(difference, Box::new(run)));
         }
+
+        let mut suspects = unmetered.clone();
+        let mut baselines = vec![first_run.without_agent.clone()];
         let mut reruns = Vec::<TwinRun>::new();
         for reruns_left in (0..RERUNS).rev() {
             let Some(last_step) = suspects.iter().map(|suspect| suspect.step).max() else {
@@ -369,13 +368,46 @@ impl Twins<'_> {
         }
 
         let worse_runs = iter::once(first_run).chain(&reruns).filter(|run| {
-            first_run
-                .verdict
-                .differences
+            unmetered
                 .iter()
                 .any(|suspect| run.find_reproduction(suspect, &baselines).is_some())
         });
         Ok(RerunResult::Unconfirmed(worse_runs.count()))
+    }
+
+    /// Confirms one of the differences that OVN's meter may have caused. The first run is left out,
+    /// because it was chosen for being worse.
+    fn confirm_by_rank(
+        &mut self,
+        history: &History,
+        mut suspects: Vec<&Difference>,
+    ) -> Result<Option<(Difference, TwinRun)>> {
+        let mut runs = Vec::<TwinRun>::new();
+        for _ in 0..ranks::PLAYS {
+            let Some(last_step) = suspects.iter().map(|suspect| suspect.step).max() else {
+                break;
+            };
+            runs.push(self.play(&history.filter_steps(|index, _| index <= last_step))?);
+            suspects.retain(|suspect| {
+                let costs = |run: &TwinRun| {
+                    (
+                        suspect.cost_in(&run.without_agent),
+                        suspect.cost_in(&run.with_agent),
+                    )
+                };
+                let (without, with): (Vec<_>, Vec<_>) = runs.iter().map(costs).unzip();
+                ranks::may_be_worse(&without, &with)
+            });
+        }
+        // The costs include what a known limit explains, so the judge must agree in half the runs.
+        Ok(suspects.into_iter().find_map(|suspect| {
+            let reproduction = |run: &TwinRun| run.find_reproduction(suspect, &[]);
+            let mut reproduced = runs
+                .iter()
+                .filter_map(|run| Some((reproduction(run)?, run)));
+            let (difference, run) = reproduced.nth(ranks::PLAYS / 2 - 1)?;
+            Some((difference, run.clone()))
+        }))
     }
 
     /// Spends up to `time_limit` looking for a shorter history that shows the same difference.

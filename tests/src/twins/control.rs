@@ -20,7 +20,7 @@ use super::record::Record;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Control {
     /// Followers that did not need to send a request while the source's row or the host's entry
-    /// was wrong. Their pods stay silent in the control run.
+    /// was wrong, and no agent ran to heal it. Their pods stay silent in the control run.
     pub(super) skipped_requests: BTreeMap<usize, Networks>,
     /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted
     /// first.
@@ -43,8 +43,9 @@ impl Control {
     pub(super) fn modified_history(&self, history: &History) -> History {
         let mut steps = Vec::new();
         for (index, mut step) in history.steps.iter().cloned().enumerate() {
-            if let Step::Ping(address, networks, _) | Step::PingFor(address, networks, _) =
-                &mut step
+            if let Step::Ping(address, networks, _)
+            | Step::PingFor(address, networks, _)
+            | Step::Query(address, networks, _) = &mut step
             {
                 if let Some(resolving) = self.extra_requests.get(&index) {
                     steps.push(Step::ExpireRows(*address, resolving.clone()));

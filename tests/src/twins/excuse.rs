@@ -27,16 +27,11 @@ pub enum Limit {
     /// itself. This costs the same extra requests and retries as [`Self::OnDemand`].
     AgentLeft,
     /// An address moved without any frame that would update the rows. A follower that would
-    /// otherwise have sent a request uses the source's stale MAC, through the shared lookup or a
-    /// mirrored row. Its packets are lost until the row is healed.
+    /// otherwise have sent a request uses the source's stale MAC, or the address has returned to a
+    /// MAC that healing had replaced. Packets are lost until the row is healed.
     SilentMove,
-    /// An address has silently returned to a MAC that healing had replaced. Without the agent, the
-    /// stale row works again. With the agent, packets go to the replacement MAC and are lost.
-    /// The same holds after any second silent move, for a router that would have had no row.
-    MovedBack,
-    /// A proxy answered healing's broadcast while the owner was away. The routers keep the proxy's
-    /// MAC until the owner is back and has replied to a probe.
-    ProxyStandIn,
+    /// A plain Linux host on the same wire loses this traffic too.
+    AsLinux,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
     /// old MAC, so packets to that node are lost until a running agent heals them.
     StaticBinding,
@@ -50,15 +45,11 @@ pub enum Limit {
     /// The agent probes the old MAC because a request, or a reply to an on-demand lookup, carried a
     /// MAC that differs from the rows. This never excuses loss or delay.
     OldMacProbes,
-    /// The agent probes the current MAC, or a better one, because no traffic has come back. This
-    /// never excuses loss or delay.
+    /// Healing probes within its [budget](super::budget). This never excuses loss or delay.
     HealingProbes,
     /// The agent probes a next hop that has not replied for a while. This never excuses loss or
     /// delay.
     NextHopProbes,
-    /// The agent probes a MAC that it has replaced, while the successor may not serve. This never
-    /// excuses loss or delay.
-    ReplacedMacProbes,
     /// Replies from a virtual MAC do not refresh rows, so the rows that the agent left behind for it
     /// expire at different times. When one router probes the neighbour, the fan-out gives the reply
     /// to a router whose row has expired, which recreates that row. This costs extra requests. A

@@ -85,7 +85,7 @@ impl Faults {
             Step::Leave(address, _) | Step::Hang(address, _) => {
                 self.inject(address, Fault::NoOwner);
             }
-            Step::Ping(address, ..) | Step::PingFor(address, ..) => {
+            Step::Ping(address, ..) | Step::PingFor(address, ..) | Step::Query(address, ..) => {
                 if self.is_unowned(address) {
                     self.inject(address, Fault::NoOwner);
                 }
@@ -197,6 +197,7 @@ impl History {
                 }
                 Step::Ping(address, ..)
                 | Step::PingFor(address, ..)
+                | Step::Query(address, ..)
                 | Step::Connect(address, ..)
                     if !hosts.owners(address).is_empty() =>
                 {

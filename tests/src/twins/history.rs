@@ -14,8 +14,9 @@ use clap::ValueEnum;
 
 /// Default number of UDNs. Low enough for OVN's meter to pass several fanned-out frames per second.
 pub(super) const DEFAULT_UDNS: u8 = 3;
-/// Maximum number of UDNs. At this size the meter still passes one fanned-out frame.
-pub(super) const MAX_UDNS: u8 = 20;
+/// Maximum number of UDNs. At this size one fanned-out frame exceeds the meter, so some routers
+/// miss it.
+pub(super) const MAX_UDNS: u8 = 30;
 /// Number of packets that OVN buffers per unresolved neighbour.
 pub(super) const MAX_BUFFERED: u8 = 4;
 /// Maximum number of connections from a pod to one address, modelling a database connection pool.
@@ -36,6 +37,9 @@ pub(super) const SOURCE: u8 = 0;
 /// The node's own network namespace, written `host`. It pings like a pod, and its neighbour entry
 /// counts as its row.
 pub(super) const HOST_NETWORK: u8 = u8::MAX;
+
+/// The [plain Linux host](super::linux_host), which pings whenever any network does.
+pub(super) const LINUX_HOST: u8 = HOST_NETWORK - 1;
 
 /// A set of network numbers. In a ping, it may include [`HOST_NETWORK`].
 pub(super) type Networks = BTreeSet<u8>;
@@ -166,6 +170,8 @@ pub(super) enum Step {
     Ping(Address, Networks, u8),
     /// Pods send five echo requests per second for the given number of seconds.
     PingFor(Address, Networks, u8),
+    /// Pods send the given number of echo requests, five seconds apart, as a resolver does.
+    Query(Address, Networks, u8),
     /// Pods attempt a TCP connection for the given number of seconds. The port is filtered on every
     /// host.
     Connect(Address, Networks, u8),
@@ -186,6 +192,7 @@ pub(super) enum Step {
 impl Step {
     pub(super) fn has_host_traffic(&self) -> bool {
         matches!(self, Self::Ping(_, networks, _) | Self::PingFor(_, networks, _)
+            | Self::Query(_, networks, _)
             if networks.contains(&HOST_NETWORK))
     }
 
@@ -213,6 +220,7 @@ impl Step {
             | Self::Ping(address, ..)
             | Self::Learn(address, _)
             | Self::PingFor(address, ..)
+            | Self::Query(address, ..)
             | Self::ExpireRows(address, _) => Some(*address),
         }
     }
@@ -424,6 +432,9 @@ pub(super) enum Refusal {
     /// With "destination unreachable". A gateway sends it from an address of its own, which is
     /// link-local in IPv6.
     IcmpErrors,
+    /// With a reply that is of no use to the pod, as a former primary database gives. The node
+    /// cannot tell it from a good one.
+    WrongAnswers,
 }
 
 /// How an owner replies to a request.

@@ -152,11 +152,6 @@ impl Hosts {
         deliveries.filter(|_| !self.has_proxy_fabric)
     }
 
-    /// Whether an owner of `address` hangs.
-    pub(super) fn hangs(&self, address: Address) -> bool {
-        self.hung.iter().any(|(hung, _)| *hung == address)
-    }
-
     pub(super) fn apply(&mut self, step: &Step) {
         match *step {
             Step::Move(address, owner) => {

@@ -2,8 +2,8 @@
 //! is as narrow as the recorded data allows.
 //!
 //! Each `Limit` is one known limitation. It only excuses loss for as long as its cause persists,
-//! and only [`Limit::MovedBack`] and [`Limit::ProxyStandIn`] apply to the source, to the
-//! host, and to an agent that only heals. docs/contributing/twins.md lists them all.
+//! and only [`Limit::SilentMove`] and [`Limit::AsLinux`] apply to the source, to the host, and to
+//! an agent that only heals. docs/contributing/twins.md lists them all.
 //!
 //! `with` is the lab with the agent, and `without` is the baseline lab. A stray frame claims an
 //! address that its sender does not own. docs/contributing/architecture.md defines the other terms.
@@ -14,20 +14,15 @@ use std::time::Duration;
 use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{
     Address, Agent, AgentStep, FrameKind, HOST_NETWORK, History, Host, MAX_BUFFERED, MAX_UDNS,
-    SOURCE, Step, is_follower,
+    MacKind, SOURCE, Step, is_follower,
 };
 use super::hosts::Hosts;
 use super::pods::RETRY;
-use super::probe_rules::MAX_PAUSE;
 use super::record::Observation;
 use crate::frames::Mac;
 
 /// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
 const MAX_HEALING_TIME: Duration = Duration::from_secs(3);
-/// The same for a next hop whose old MAC still delivers other traffic.
-const MAX_NEXT_HOP_HEALING_TIME: Duration = Duration::from_secs(15);
-/// The time after a host's return for which routers may keep the MAC of a proxy that stood in.
-const MAX_STAND_IN_TIME: Duration = Duration::from_secs(2);
 /// Time for the leases to expire after the agent is killed or frozen.
 const LEASE: Duration = Duration::from_secs(4);
 /// The time until a dead agent's redirects expire.
@@ -40,13 +35,6 @@ const MIRROR_GRACE: Duration = Duration::from_secs(8);
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 type NetworkIndex = u8;
-
-/// A dead MAC, and the MACs that the agent may have replaced it with.
-#[derive(Debug)]
-struct HealedMac {
-    replaced: Mac,
-    successors: Vec<Mac>,
-}
 
 /// State accumulated from earlier steps, used to decide whether a limit applies.
 #[derive(Debug, Default)]
@@ -73,8 +61,8 @@ pub(super) struct LimitTracker {
     /// Stale MACs that a follower used instead of sending a request. The reply to that request
     /// would have corrected every router.
     stale_copies: BTreeMap<Address, Mac>,
-    /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
-    healed_macs: BTreeMap<Address, HealedMac>,
+    /// Addresses whose owners have changed, and have sent no frame since.
+    silently_moved: BTreeSet<Address>,
     /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
     non_owner_macs: BTreeMap<Address, Mac>,
     /// Followers that received a proxy's reply because a limit forced them to send a request.
@@ -83,11 +71,8 @@ pub(super) struct LimitTracker {
     pub(super) contested_addresses: BTreeSet<Address>,
     /// Addresses used while steering was active.
     steered_addresses: BTreeSet<Address>,
-    /// When the agent last had reason to probe each address, because pods sent to a valid MAC that
-    /// returned no traffic.
-    probed_at: BTreeMap<Address, Duration>,
-    /// When each address got an owner again after only a proxy had answered for it.
-    returned_at: BTreeMap<Address, Duration>,
+    /// Addresses whose traffic has not shown which MAC works, so that a repair can be slow.
+    misleading_traffic: BTreeSet<Address>,
 }
 
 impl LimitTracker {
@@ -101,14 +86,8 @@ impl LimitTracker {
 
     /// Records a step. Must be called before judging its pings.
     pub(super) fn record(&mut self, step: &Step, without: &Observation, with: &Observation) {
-        if let Step::Move(address, _) | Step::Share(address, _) = *step
-            && self.hosts.owners(address).is_empty()
-            && self.hosts.proxy(address).is_some()
-        {
-            self.returned_at.insert(address, with.at);
-        }
         self.hosts.apply(step);
-        self.record_unanswered_traffic(step, with);
+        self.record_misleading_traffic(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
             self.steered_addresses.extend(step.address());
         }
@@ -155,10 +134,12 @@ impl LimitTracker {
             }
             Step::Move(address, _) => {
                 self.non_owner_macs.remove(&address);
+                self.silently_moved.insert(address);
                 self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
             Step::Leave(address, _) => {
+                self.silently_moved.insert(address);
                 self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
@@ -176,7 +157,9 @@ impl LimitTracker {
                 self.record_claim(address, FrameKind::Announcement, with.at);
             }
             // With `--mirror asked`, only the gateway's row is copied in advance.
-            Step::Ping(address, ref networks, _) | Step::PingFor(address, ref networks, _)
+            Step::Ping(address, ref networks, _)
+            | Step::PingFor(address, ref networks, _)
+            | Step::Query(address, ref networks, _)
                 if !with.mirrors_on_demand || address.is_gateway() =>
             {
                 self.record_stale_copy(address, networks.iter().copied(), without, with);
@@ -186,7 +169,6 @@ impl LimitTracker {
 
         if let Some(address) = step.address() {
             self.record_proxy(address, without, with);
-            self.record_healing(address, without);
         }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
@@ -194,25 +176,17 @@ impl LimitTracker {
         }
     }
 
-    /// Records when pods sent to a right MAC from which nothing came back. The agent checks such a
-    /// MAC, and then pauses.
-    fn record_unanswered_traffic(&mut self, step: &Step, with: &Observation) {
-        let (Step::Ping(address, ..) | Step::PingFor(address, ..) | Step::Connect(address, ..)) =
-            *step
-        else {
-            return;
-        };
-        let mut owners = self.hosts.responders(address).into_iter();
-        let sends_from_other_mac = owners.any(|owner| owner.mac_for(address) != owner.host.mac());
-        let mut echoes = with.echoes.values().flatten().flatten();
-        let has_loss = echoes.any(|echo| echo.answered.is_none());
-        // Every host filters the port of a `connect`.
-        let drops_packets = matches!(step, Step::Connect(..))
-            || (has_loss && (self.hosts.has_proxy_fabric() || self.hosts.hangs(address)));
-        if !matches!(self.agent, Agent::Absent | Agent::Paused)
-            && (sends_from_other_mac || drops_packets)
-        {
-            self.probed_at.insert(address, with.at);
+    fn record_misleading_traffic(&mut self, step: &Step) {
+        match *step {
+            Step::Move(address, owner) | Step::Share(address, owner)
+                if owner.mac != MacKind::OwnMac =>
+            {
+                self.misleading_traffic.insert(address);
+            }
+            Step::Hang(address, _) | Step::Deliver(address, _) | Step::Connect(address, ..) => {
+                self.misleading_traffic.insert(address);
+            }
+            _ => {}
         }
     }
 
@@ -255,27 +229,6 @@ impl LimitTracker {
         }
     }
 
-    /// Notes that the agent may have healed `address` if the baseline's pods sent to a dead MAC.
-    fn record_healing(&mut self, address: Address, without: &Observation) {
-        let pinging_networks = without.echoes.keys();
-        let mut macs_in_use = pinging_networks.filter_map(|network| without.rows.get(network));
-        if self.agent == Agent::Running
-            && let Some(dead_mac) = macs_in_use.find(|mac| !self.hosts.accepts(address, **mac))
-        {
-            let macs = self
-                .hosts
-                .responders(address)
-                .into_iter()
-                .map(|owner| owner.mac_for(address))
-                .collect();
-            let healed = HealedMac {
-                replaced: *dead_mac,
-                successors: macs,
-            };
-            self.healed_macs.insert(address, healed);
-        }
-    }
-
     /// Records which followers received a proxy's reply for `address` because of a known limit.
     fn record_proxy(&mut self, address: Address, without: &Observation, with: &Observation) {
         if self.hosts.proxy(address).is_none() {
@@ -304,6 +257,7 @@ impl LimitTracker {
 
     /// Records whether the followers saw a frame in which a host claims `address`.
     fn record_claim(&mut self, address: Address, kind: FrameKind, at: Duration) {
+        self.silently_moved.remove(&address);
         // ovnkube-node's flows give UDN routers neither NS nor requests for the node's address.
         let reaches_all_routers = match kind {
             FrameKind::RequestForNode | FrameKind::UnicastRequest | FrameKind::Probe => false,
@@ -339,12 +293,10 @@ impl LimitTracker {
     /// Returns the applicable limit that excuses the longest outage.
     pub(super) fn excuse(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         if !pings.is_steered() {
-            let moved_back = self.excuse_moved_back(pings);
-            return moved_back.or_else(|| self.excuse_stand_in(pings));
+            return self.excuse_healing(pings);
         }
         let excuses = [
-            self.excuse_moved_back(pings),
-            self.excuse_stand_in(pings),
+            self.excuse_healing(pings),
             self.excuse_silent_move(pings),
             self.excuse_static_binding(pings),
             self.excuse_own_request(pings),
@@ -373,7 +325,7 @@ impl LimitTracker {
         let is_stale_copy = !is_valid(&mac) && self.stale_copies.get(&pings.address) == Some(&mac);
         let can_be_corrected =
             self.agent == Agent::Running && pings.with.rows.get(&SOURCE).is_some_and(is_valid);
-        let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
+        let outage = self.until_expiry(pings).min(self.until_healed());
         if is_stale_copy && !can_be_corrected {
             Some(Limit::SilentMove.excuse_for(outage))
         } else {
@@ -381,55 +333,44 @@ impl LimitTracker {
         }
     }
 
-    /// Excuses a router that the agent switched to a new MAC, if the address then moved back to its
-    /// old MAC without an announcement. If only healing's reply gave the router a row, any MAC counts.
-    fn excuse_moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        let HealedMac {
-            replaced,
-            successors,
-        } = self.healed_macs.get(&pings.address)?;
-        let mac = self.mac_in_use(pings.with, pings.network)?;
-        let has_moved_back = pings
-            .bound_mac_without_agent()
-            .is_none_or(|mac| mac == *replaced)
-            && successors.contains(&mac)
-            && !self.hosts.accepts(pings.address, mac)
-            && self.unannounced.contains(&pings.address);
-        let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
-        if has_moved_back {
-            Some(Limit::MovedBack.excuse_for(outage))
+    /// Excuses a loss beside a running agent for [`MAX_HEALING_TIME`] after a silent move, and beyond
+    /// that only if the Linux host has it too.
+    fn excuse_healing(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let PingComparison {
+            address,
+            network,
+            with,
+            ..
+        } = *pings;
+        if self.agent != Agent::Running {
+            return None;
+        }
+        // Linux needs up to a minute to leave a dead MAC. That excuses no follower if traffic
+        // shows the move, because healing promises more.
+        let may_wait_for_linux = !is_follower(network)
+            || self.misleading_traffic.contains(&address)
+            || self.hosts.proxy(address).is_some();
+        let linux_outage = with.linux_outage();
+        if may_wait_for_linux && !linux_outage.is_zero() {
+            return Some(Limit::AsLinux.excuse_for(linux_outage.saturating_add(MAX_HEALING_TIME)));
+        }
+
+        let mac = self.mac_in_use(with, network)?;
+        // A follower's request would have corrected the source and the host too.
+        let lacks_request = !is_follower(network) && self.stale_copies.get(&address) == Some(&mac);
+        let is_stale = !self.hosts.accepts(address, mac);
+        let outage = self.until_expiry(pings).min(MAX_HEALING_TIME);
+        (is_stale && (lacks_request || self.silently_moved.contains(&address)))
+            .then(|| Limit::SilentMove.excuse_for(outage))
+    }
+
+    /// Returns the time for which a stale MAC may stay in use.
+    fn until_healed(&self) -> Duration {
+        if self.agent == Agent::Running {
+            MAX_HEALING_TIME
         } else {
-            None
+            Duration::MAX
         }
-    }
-
-    /// Excuses a router that still has a proxy's MAC just after the owner has returned.
-    fn excuse_stand_in(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        let proxy = self.hosts.proxy(pings.address)?.mac();
-        let end = *self.returned_at.get(&pings.address)? + MAX_STAND_IN_TIME;
-        let uses_proxy = self.mac_in_use(pings.with, pings.network) == Some(proxy);
-        (uses_proxy && self.agent == Agent::Running)
-            .then(|| Limit::ProxyStandIn.excuse_for(pings.time_until(end)))
-    }
-
-    /// Returns the time the agent needs to heal a stale MAC. A MAC that still answers probes is
-    /// never healed.
-    fn until_healed(&self, pings: &PingComparison<'_>, mac: Mac) -> Duration {
-        let is_proxy = self.hosts.proxy(pings.address).map(Host::mac) == Some(mac);
-        if self.agent != Agent::Running || is_proxy {
-            return Duration::MAX;
-        }
-        let mut deliveries = self.hosts.deliveries();
-        if deliveries.any(|(address, host)| address == pings.address && host.mac() == mac) {
-            return MAX_NEXT_HOP_HEALING_TIME;
-        }
-        let probed_at = self
-            .probed_at
-            .get(&pings.address)
-            .filter(|at| **at < pings.with.at);
-        let until_next_probe =
-            probed_at.map_or(Duration::ZERO, |at| pings.time_until(*at + MAX_PAUSE));
-        MAX_HEALING_TIME + until_next_probe
     }
 
     /// Excuses a static binding for a node's address that is stale or is still being verified.
@@ -443,7 +384,7 @@ impl LimitTracker {
         let mac = pings.with.static_mac?;
         let is_stale = !self.hosts.accepts(address, mac);
         if is_stale && (self.agent != Agent::Running || self.unannounced.contains(&address)) {
-            return Some(Limit::StaticBinding.excuse_for(self.until_healed(pings, mac)));
+            return Some(Limit::StaticBinding.excuse_for(self.until_healed()));
         }
         // The agent also probes on startup.
         let claimed_at = self
@@ -524,7 +465,7 @@ impl LimitTracker {
     }
 
     /// Whether the source's row or the host's entry stays wrong because this follower has no need
-    /// to send the request that would correct it.
+    /// to send the request that would correct it, and no agent runs to heal it.
     pub(super) fn leaves_source_or_host_stale(&self, pings: &PingComparison<'_>) -> bool {
         let with = pings.with;
         let is_stale = |network: u8| {
@@ -532,6 +473,7 @@ impl LimitTracker {
             mac.is_some_and(|mac| !self.hosts.accepts(pings.address, *mac))
         };
         pings.is_steered()
+            && self.agent != Agent::Running
             && (is_stale(SOURCE) || is_stale(HOST_NETWORK))
             && (with.static_mac.is_some() || self.mac_in_use(with, pings.network).is_some())
     }

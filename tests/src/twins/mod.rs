@@ -7,6 +7,7 @@
 
 mod agent;
 mod allowed_probes;
+mod budget;
 mod campaign;
 mod command;
 mod control;
@@ -19,12 +20,13 @@ mod host_probes;
 mod hosts;
 mod judge;
 mod limits;
+mod linux_host;
 mod load;
 mod meter;
 mod node;
 mod packets;
 mod pods;
-mod probe_rules;
+mod ranks;
 mod record;
 mod sent;
 mod shrink;

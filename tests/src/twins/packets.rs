@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use clap::ValueEnum as _;
 use etherparse::{LinkSlice, NetSlice, SlicedPacket, TransportSlice};
 
-use super::history::{Address, FrameKind, MacKind, Owner, Reply};
+use super::history::{Address, FrameKind, Owner, Reply};
 use super::hosts::Hosts;
 use super::sent::{Content, Log};
 use crate::frames::ethernet::multicast_mac;
@@ -164,14 +164,7 @@ impl AddressPlan {
             .proxy(address)
             .filter(|proxy| destination_mac.is_multicast() || destination_mac == proxy.mac())
             .map(Owner::with_defaults);
-        let repliers = || owners.iter().copied().chain(proxy);
-        let macs_of = |owner: Owner| owner.mac_for(address);
-        let proven = repliers().filter(|owner| is_proof(address, *owner));
-        let content = Content::Request {
-            replied: repliers().map(macs_of).collect(),
-            proven: proven.map(macs_of).collect(),
-        };
-        log.note(address, target, destination_mac, content);
+        log.note(address, target, destination_mac, Content::Request);
 
         let reply_of = |owner| reply(address, owner, sender, target);
         Some(Reaction::Request {
@@ -302,16 +295,6 @@ pub(super) fn parse_request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr
             Some((ip.header().source_addr().into(), target.into()))
         }
         _ => None,
-    }
-}
-
-/// Whether the owner's reply shows that its MAC has got the request. An NA to all nodes looks like
-/// an announcement, and one without a link-layer address shows only the host's own MAC.
-fn is_proof(address: Address, owner: Owner) -> bool {
-    match owner.reply {
-        Reply::UnicastReplies => true,
-        Reply::BroadcastReplies => !address.is_ipv6(),
-        Reply::BareReplies => !address.is_ipv6() || owner.mac == MacKind::OwnMac,
     }
 }
 

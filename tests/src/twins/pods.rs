@@ -12,10 +12,10 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, socket,
 };
 
-use super::history::{HOST_NETWORK, MAX_CONNECTIONS, Networks};
+use super::history::{HOST_NETWORK, LINUX_HOST, MAX_CONNECTIONS, Networks};
 use super::record::Echo;
 use super::wire::wait_for_input;
-use crate::lab::{Lab, Network};
+use crate::lab::{Lab, Namespace, Network};
 
 /// How long to wait for a reply to the last ping in a step.
 const TIMEOUT: Duration = Duration::from_millis(700);
@@ -52,6 +52,15 @@ impl Pace {
             stops_at_reply: false,
         }
     }
+
+    /// The pace of a `query` step.
+    pub(super) fn rare(count: u8) -> Self {
+        Self {
+            interval: Duration::from_secs(5),
+            count: count.into(),
+            stops_at_reply: false,
+        }
+    }
 }
 
 /// The pings sent from one socket to one address.
@@ -73,7 +82,8 @@ impl Connection<'_> {
     }
 }
 
-/// Ping sockets for all pods in a lab. The host counts as a pod on [`HOST_NETWORK`].
+/// Ping sockets for all pods in a lab. The host counts as a pod on [`HOST_NETWORK`], and the
+/// plain Linux host as one on [`LINUX_HOST`].
 #[derive(Debug)]
 pub(super) struct Pods {
     /// One socket per connection, keyed by `(network, is_ipv6)`.
@@ -84,11 +94,15 @@ pub(super) struct Pods {
 }
 
 impl Pods {
-    pub(super) fn open(lab: &Lab) -> Result<Self> {
+    pub(super) fn open(lab: &Lab, linux_host: &Namespace) -> Result<Self> {
         let mut sockets = BTreeMap::new();
         let pods = (0..=u8::try_from(lab.state().udns)?)
             .map(|network| (network, lab.pod_netns(Network(network.into()))));
-        for (network, pod) in pods.chain([(HOST_NETWORK, lab.node_netns().clone())]) {
+        let hosts = [
+            (HOST_NETWORK, lab.node_netns().clone()),
+            (LINUX_HOST, linux_host.clone()),
+        ];
+        for (network, pod) in pods.chain(hosts) {
             let group = nix::unistd::getegid();
             pod.sysctl("net/ipv4/ping_group_range", &format!("{group} {group}"))?;
             for ipv6 in [false, true] {
@@ -113,7 +127,8 @@ impl Pods {
     }
 
     /// Pings every destination from all `networks` simultaneously, with `connection_count`
-    /// connections each. Returns the results by network and connection.
+    /// connections each, and with one from the Linux host, which never prolongs the step. Returns
+    /// the results by network and connection.
     pub(super) fn ping(
         &mut self,
         networks: &Networks,
@@ -125,7 +140,8 @@ impl Pods {
         let mut sockets = Vec::new();
         let mut connections = Vec::new();
         for connection_index in 0..usize::from(connection_count) {
-            for &network in networks {
+            let linux_host = (connection_index == 0).then_some(LINUX_HOST);
+            for network in networks.iter().copied().chain(linux_host) {
                 let socket = self
                     .sockets
                     .get(&(network, ipv6))
@@ -148,7 +164,7 @@ impl Pods {
         while start.elapsed() < time_limit
             && connections
                 .iter()
-                .any(|connection| !connection.is_done(pace))
+                .any(|connection| connection.network != LINUX_HOST && !connection.is_done(pace))
         {
             // Send the next round of requests if it is due.
             if round < pace.count && start.elapsed() >= pace.interval * round {

@@ -54,6 +54,8 @@ pub(super) struct Observation {
     pub(super) rows: BTreeMap<u8, Mac>,
     /// Each network's echo requests, by connection.
     pub(super) echoes: BTreeMap<u8, Vec<Vec<Echo>>>,
+    /// The plain Linux host's echo requests at the same times, by destination.
+    pub(super) linux_echoes: Vec<Vec<Echo>>,
     /// Number of ARP requests and NS sent by the node before the next step, per target. Unknown
     /// targets are grouped under `None`. The [host's own probes](super::host_probes) are left out.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
@@ -79,6 +81,13 @@ pub(super) struct Echo {
     pub(super) sent: Duration,
     /// When the first reply arrived, if any did.
     pub(super) answered: Option<Duration>,
+}
+
+impl Echo {
+    /// Whether the reply took longer than `delay`, or never came.
+    pub(super) fn is_later_than(&self, delay: Duration) -> bool {
+        self.answered.is_none_or(|time| time > self.sent + delay)
+    }
 }
 
 impl Observation {
@@ -113,6 +122,17 @@ impl Observation {
         } else {
             None
         }
+    }
+
+    /// Returns how long into the step the Linux host lost pings, or the maximum if it lost its last.
+    pub(super) fn linux_outage(&self) -> Duration {
+        let outage = |echoes: &Vec<Echo>| {
+            let last_lost = echoes.iter().rposition(|echo| echo.answered.is_none())?;
+            let next = echoes.get(last_lost + 1);
+            Some(next.map_or(Duration::MAX, |echo| echo.sent))
+        };
+        let outages = self.linux_echoes.iter().filter_map(outage);
+        outages.max().unwrap_or_default()
     }
 
     pub(super) fn requests_for(&self, target: Option<Address>) -> usize {
@@ -162,6 +182,12 @@ impl fmt::Display for Observation {
             };
             let name = network_name(network);
             parts.push(format!("{name}: {answered}/{sent}{slowest}"));
+        }
+
+        match self.linux_outage() {
+            Duration::ZERO => {}
+            Duration::MAX => parts.push("Linux loses its last".to_owned()),
+            outage => parts.push(format!("Linux loses {} s", outage.as_secs())),
         }
 
         let requests: usize = self.requests.values().sum();

@@ -26,12 +26,7 @@ pub(super) struct Sent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Content {
     /// An ARP request or NS.
-    Request {
-        /// The MACs whose hosts replied.
-        replied: Vec<Mac>,
-        /// Those of them whose reply names the MAC and cannot be taken for an announcement.
-        proven: Vec<Mac>,
-    },
+    Request,
     /// An IP packet, and the Ethernet source of its answer. A refusal is no answer.
     Packet { answered_by: Option<Mac> },
 }
@@ -44,7 +39,7 @@ impl Sent {
 
     /// Whether this is a request to one neighbour's MAC, which may be a cluster's multicast MAC.
     pub(super) fn is_unicast_request(&self) -> bool {
-        matches!(self.content, Content::Request { .. }) && !self.is_broadcast()
+        self.content == Content::Request && !self.is_broadcast()
     }
 }
 

@@ -121,6 +121,9 @@ impl fmt::Display for Step {
             Self::PingFor(address, networks, seconds) => {
                 write!(f, "talk {address} {} {seconds}", format_networks(networks))
             }
+            Self::Query(address, networks, count) => {
+                write!(f, "query {address} {} {count}", format_networks(networks))
+            }
             Self::ExpireRows(address, networks) => {
                 write!(f, "age {address} {}", format_networks(networks))
             }
@@ -224,6 +227,11 @@ impl Words<'_> {
                 self.senders(udns)?,
                 self.argument()?.parse()?,
             ),
+            "query" => Step::Query(
+                self.variant()?,
+                self.senders(udns)?,
+                self.argument()?.parse()?,
+            ),
             "age" => Step::ExpireRows(self.variant()?, self.networks(udns)?),
             "learn" => Step::Learn(self.variant()?, self.networks(udns)?),
             "noise" => Step::Noise(self.argument()?.parse()?),
@@ -271,7 +279,7 @@ impl Words<'_> {
         let networks = self.senders(udns)?;
         ensure!(
             !networks.contains(&HOST_NETWORK),
-            "only `ping` and `talk` take `host`"
+            "only `ping`, `talk` and `query` take `host`"
         );
         Ok(networks)
     }
@@ -323,7 +331,10 @@ mod tests {
             ("ping a4 4", "expected network numbers from 0 to 3"),
             ("ping a4 1-9", "expected network numbers from 0 to 3"),
             ("ping a4 1 x21", "`x21` is not one of x1 to x20"),
-            ("age a4 1,host", "only `ping` and `talk` take `host`"),
+            (
+                "age a4 1,host",
+                "only `ping`, `talk` and `query` take `host`",
+            ),
             ("udns 20", "`udns` must come before all steps"),
             ("ping c4 1", "`c4` is not one of a4, b4"),
             ("leave a4 h9", "`h9` is not one of h1 to h4"),

@@ -62,6 +62,17 @@ impl AddressPlan {
         }
         match hosts.refusal(address, to)? {
             (host, Refusal::Resets) => reset(host, destination, node),
+            (host, Refusal::WrongAnswers) => {
+                // No ping in progress has this sequence number.
+                let seq = echo.seq ^ 0x8000;
+                echo_reply(
+                    host,
+                    destination,
+                    node,
+                    IcmpEchoHeader { seq, ..echo },
+                    payload,
+                )
+            }
             (host, Refusal::IcmpErrors) => {
                 let from = gateway.map_or(destination, |gateway| own_ip(host, gateway));
                 let quote = [header, packet.ip_payload()?.payload].concat();

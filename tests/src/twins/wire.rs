@@ -121,13 +121,22 @@ impl Wire {
         let outside = lab.external_netns();
         outside.sysctl("net/ipv6/conf/all/disable_ipv6", "1")?;
         let (socket, _) = outside.enter(|| packet_socket(EXTERNAL_INTERFACE))??;
+        let routers = u32::from(lab.state().udns) + 1;
+        Self::start(socket, routers, Some(HostProbes::open(lab)?))
+    }
+
+    /// Simulates the hosts for a machine without OVN, whose frames arrive on `socket`.
+    pub(super) fn without_lab(socket: OwnedFd) -> Result<Self> {
+        Self::start(socket, 0, None)
+    }
+
+    fn start(socket: OwnedFd, routers: u32, host_probes: Option<HostProbes>) -> Result<Self> {
         let shared = Arc::new(Shared {
             socket,
             state: Mutex::default(),
             stop: AtomicBool::new(false),
-            routers: u32::from(lab.state().udns) + 1,
+            routers,
         });
-        let host_probes = HostProbes::open(lab)?;
         let (id_sender, id_receiver) = mpsc::channel();
         let thread = thread::spawn({
             let shared = Arc::clone(&shared);
@@ -200,7 +209,7 @@ impl Shared {
     }
 
     /// Runs the responder thread, which queues each reply until its simulated latency has passed.
-    fn serve(&self, mut host_probes: HostProbes) -> Result<()> {
+    fn serve(&self, mut host_probes: Option<HostProbes>) -> Result<()> {
         let mut replies: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
         let mut buffer = [0; 2048];
         let mut next_delivery = Instant::now();
@@ -232,7 +241,9 @@ impl Shared {
                 timeout,
             )?;
             let received = recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT);
-            host_probes.read()?;
+            if let Some(host_probes) = &mut host_probes {
+                host_probes.read()?;
+            }
             let length = match received {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 result => result.context("cannot receive frames from the node")?,
@@ -251,7 +262,9 @@ impl Shared {
                     owner_replies,
                     proxy_reply,
                 }) => {
-                    let is_host_probe = host_probes.take(&buffer[..length])
+                    let is_host_probe = host_probes
+                        .as_mut()
+                        .is_some_and(|probes| probes.take(&buffer[..length]))
                         && target.is_some()
                         && log
                             .attribute_last_to_host()

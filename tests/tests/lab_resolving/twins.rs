@@ -8,6 +8,7 @@
 //! the steps. The less obvious ones are:
 //!
 //! - `ping a4 1 x2` uses two connections at once, and `talk a4 1 5` keeps pinging for five seconds.
+//! - `query a4 1 3` sends three pings, five seconds apart.
 //! - `ping a4 1,host` also pings from the node's own host.
 //! - `miss a4 h2 1` is an announcement that the router of network 1 misses.
 //! - `share` gives an address another owner. With `balance`, the owners take turns to reply.
@@ -220,7 +221,6 @@ fn move_heals_in_fifteen_seconds_although_the_former_gateway_still_delivers() {
     );
 }
 
-/// The judge allows 2 s of loss after each return.
 #[test]
 fn host_gets_its_traffic_back_from_a_proxy_that_stood_in() {
     let absence = |address: &str, refusal: &str| {
@@ -231,7 +231,8 @@ fn host_gets_its_traffic_back_from_a_proxy_that_stood_in() {
         )
     };
     let absences = [absence("a4", "icmp-errors"), absence("a6", "resets")];
-    assert_no_regression(&[&format!("agent start; {}", absences.join("; "))]);
+    let history = format!("agent start; {}", absences.join("; "));
+    assert_moves_heal_within(Duration::from_secs(3), &history);
 }
 
 #[test]

@@ -3,18 +3,24 @@
 
 use super::{Generator, ONE_CONNECTION};
 use crate::twins::history::{
-    Address, FrameKind, HOST_NETWORK, MacKind, Networks, Owner, Refusal, Step,
+    Address, AgentStep, FrameKind, HOST_NETWORK, MacKind, Networks, Owner, Refusal, SOURCE, Step,
 };
 
 /// Long enough for the agent to heal a plain move.
 const HEALING_SECONDS: u8 = 4;
 /// Long enough for the agent's first checks, and for the host's own probe after 5 s.
 const WATCHED_SECONDS: u8 = 7;
+/// How long a new holder's service may take to start.
+const STARTUP_SECONDS: u8 = 15;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Handover {
     /// The new holder announces the address, and some routers miss that.
     MissedAnnouncement,
+    /// The same while the agent is away, and the source is among these routers.
+    BeforeAgent,
+    /// Some routers miss it, and the new holder serves only later. The former one still answers.
+    SlowStart,
     /// The new holder only resolves the node, from which not all routers learn.
     Request,
     /// The address moves silently, and the former holder comes back later.
@@ -24,8 +30,8 @@ enum Handover {
 impl Generator {
     /// Adds one such episode, for `preferred` or a gateway. Returns the address.
     pub(super) fn add_former_holder(&mut self, preferred: Address) -> Address {
-        use Handover::{MissedAnnouncement, Request, Return};
-        let handover = self.one_of(&[MissedAnnouncement, MissedAnnouncement, Request, Return]);
+        use Handover::{BeforeAgent, MissedAnnouncement, Request, Return, SlowStart};
+        let handover = self.one_of(&[MissedAnnouncement, BeforeAgent, SlowStart, Request, Return]);
         let address = if self.percent_chance(30) {
             self.one_of(&[Address::Gateway4, Address::Gateway6])
         } else {
@@ -63,7 +69,9 @@ impl Generator {
             self.push(Step::Share(address, holder));
         }
         self.push(Step::Hang(address, former.host));
-        if self.percent_chance(30) {
+        if handover == SlowStart {
+            self.push(Step::Refuse(address, former.host, Refusal::WrongAnswers));
+        } else if self.percent_chance(30) {
             let refusal = self.one_of(&[Refusal::Resets, Refusal::IcmpErrors]);
             self.push(Step::Refuse(address, former.host, refusal));
         }
@@ -72,6 +80,23 @@ impl Generator {
                 let mut routers = self.random_networks();
                 routers.extend(senders.range(..HOST_NETWORK).next_back());
                 self.push(Step::MissAnnouncement(address, holder.host, routers));
+            }
+            BeforeAgent => {
+                let step = self.one_of(&[AgentStep::Pause, AgentStep::Cleanup]);
+                self.push(Step::Agent(step));
+                self.push(Step::MissAnnouncement(
+                    address,
+                    holder.host,
+                    [SOURCE].into(),
+                ));
+                self.ensure_agent_running();
+            }
+            SlowStart => {
+                self.push(Step::Hang(address, holder.host));
+                let routers = senders.range(..HOST_NETWORK).take(1).copied().collect();
+                self.push(Step::MissAnnouncement(address, holder.host, routers));
+                self.push(talk(STARTUP_SECONDS));
+                self.push(Step::Share(address, holder));
             }
             Request => self.push(Step::Send(address, holder.host, FrameKind::RequestForNode)),
             Return => {}

@@ -2,18 +2,18 @@
 //! anything before the pods have talked for a while.
 //!
 //! About a third of the generated histories have such a move. Written histories also assert that it
-//! heals in time: within 2 s after `proxy`, 5 s after `hang` or `refuse`, and otherwise 15 s. Only
+//! heals in time: within 3 s after `proxy`, 5 s after `hang` or `refuse`, and otherwise 15 s. Only
 //! pings are timed, so with `resets` a host answers each ping with a TCP reset.
 
-use clap::ValueEnum as _;
-
-use super::Generator;
-use crate::twins::history::{Address, FrameKind, MacKind, Networks, Owner, Refusal, Step};
+use super::{Generator, ONE_CONNECTION};
+use crate::twins::history::{Address, FrameKind, MacKind, Networks, Owner, Refusal, SOURCE, Step};
 
 /// Long enough for the agent to check a silent MAC, and to heal a plain move.
 const SHORT_TALK_SECONDS: u8 = 3;
 /// Long enough for a next hop's routine probe.
 const LONG_TALK_SECONDS: u8 = 12;
+/// The first query may be lost, and the second must not be.
+const QUERIES: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HiddenMove {
@@ -30,6 +30,20 @@ enum HiddenMove {
 }
 
 impl Generator {
+    /// Replaces a server that only the default network has used. A UDN then queries it rarely.
+    pub(super) fn replace_rarely_used_server(&mut self, address: Address) {
+        let first = Owner::with_defaults(self.other_host(address));
+        self.push(Step::Move(address, first));
+        self.push(Step::Send(address, first.host, FrameKind::Announcement));
+        self.push(Step::Ping(address, [SOURCE].into(), ONE_CONNECTION));
+        let second = Owner::with_defaults(self.other_host(address));
+        self.push(Step::Move(address, second));
+        let udn = self.rng.u8(1..=self.udns);
+        self.push(Step::ExpireRows(address, [udn].into()));
+        self.push(Step::Query(address, [udn].into(), QUERIES));
+        self.push(Step::Send(address, second.host, FrameKind::Announcement));
+    }
+
     /// Adds one such episode, for `preferred` if that fits. Returns the address.
     pub(super) fn add_hidden_move(&mut self, preferred: Address, rows_expire: bool) -> Address {
         use HiddenMove::{Delivering, Hung, Refused, StandIn, VirtualMac};
@@ -57,7 +71,7 @@ impl Generator {
         self.push(talk(1));
 
         let other = self.other_host(address);
-        let refusal = self.one_of(Refusal::value_variants());
+        let refusal = self.one_of(&[Refusal::Resets, Refusal::IcmpErrors]);
         let mut last = Owner::with_defaults(other);
         match kind {
             Hung => {

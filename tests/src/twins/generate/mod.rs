@@ -15,6 +15,8 @@ use super::history::{
 };
 use super::hosts::Hosts;
 
+/// With this many UDNs, OVN's meter still passes one fanned-out frame, but not two.
+const MANY_UDNS: u8 = 20;
 /// Age threshold for histories that exercise OVN's own timers.
 const SHORT_THRESHOLD: u8 = 5;
 /// Maximum number of simultaneous new connections. OVN's meter only allows 25 packets per second to
@@ -39,11 +41,15 @@ pub fn generate(seed: u64) -> History {
     // Each of these features makes a history several times slower, so enable at most one.
     let feature_roll = rng.u8(..16);
     let has_short_threshold = feature_roll < 2;
-    let is_large = (2..4).contains(&feature_roll);
+    let udns = match feature_roll {
+        2 => MANY_UDNS,
+        3 => MAX_UDNS,
+        _ => DEFAULT_UDNS,
+    };
+    let is_large = udns > DEFAULT_UDNS;
     let moves_address_block = feature_roll == 4;
     let has_large_localnet = feature_roll == 5;
     let has_proxy_fabric = rng.u8(..12) == 0;
-    let udns = if is_large { MAX_UDNS } else { DEFAULT_UDNS };
     let mut generator = Generator {
         rng,
         hosts: Hosts::default(),
@@ -96,6 +102,9 @@ pub fn generate(seed: u64) -> History {
         if !addresses.contains(&address) {
             addresses.push(address);
         }
+    }
+    if !has_long_episode && generator.percent_chance(60) {
+        generator.replace_rarely_used_server(addresses[0]);
     }
     if has_large_localnet {
         generator.request_node_mac_from_gateways();
@@ -222,7 +231,7 @@ impl Generator {
 
     fn ping(&mut self, address: Address) {
         let networks = if self.udns > DEFAULT_UDNS && self.percent_chance(50) {
-            (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect()
+            (1..=self.one_of(&[6, 7, 12, self.udns])).collect()
         } else {
             self.random_networks()
         };

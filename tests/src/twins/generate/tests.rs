@@ -15,9 +15,9 @@ fn histories_cover_all_steps_forms_and_owner_kinds() {
         .map(|seed| format!("{}\n", generate(seed)))
         .collect();
     let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
-                 virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
+                 virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,udns 30,query,wrong-answers,fabric,learn,noise 200,\
                  noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
-                 agent freeze,agent lose-database,agent lose-lock,x2,x4,x20,1-20,stray a,stray gateway,proxy,\
+                 agent freeze,agent lose-database,agent lose-lock,x2,x4,x20,0-20,stray a,stray gateway,proxy,\
                  hang,resets,icmp-errors,second-virtual-mac,deliver,host,miss a,miss gateway";
     let words = steps.split(',').map(str::to_owned);
     let forms = FrameKind::value_variants().iter().map(value_name);

@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use super::budget::Budget;
 use super::control::Control;
 use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{Address, HOST_NETWORK, History, Step, is_follower};
 use super::limits::LimitTracker;
 use super::pods::{RETRY, TRIES};
-use super::probe_rules::ProbeRules;
 use super::record::{Observation, Record};
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
@@ -46,6 +46,8 @@ pub struct Difference {
     /// The guarantee that was violated.
     pub kind: Kind,
     pub(super) address: Option<Address>,
+    /// The network whose pings did worse, if any did.
+    network: Option<u8>,
     /// Index of the last step needed to reproduce this difference.
     pub(super) step: usize,
     text: String,
@@ -55,6 +57,27 @@ impl Difference {
     /// Whether two runs of a history found the same difference, ignoring the measured values.
     pub(super) fn is_same_finding(&self, other: &Self) -> bool {
         self.kind == other.kind && self.address == other.address && self.step == other.step
+    }
+
+    /// Returns what this difference is about in one play: the network's lost or late pings in the
+    /// step, or the requests for the address.
+    pub(super) fn cost_in(&self, record: &Record) -> usize {
+        let Some(observation) = record.steps.get(self.step) else {
+            return 0;
+        };
+        match (self.kind, self.network) {
+            (Kind::Reachability, Some(network)) => {
+                let echoes = observation.echoes_of(network);
+                echoes
+                    .filter(|echo| echo.is_later_than(NOTICEABLE_DELAY))
+                    .count()
+            }
+            (Kind::Reachability, None) => usize::from(!observation.has_replied),
+            (Kind::Requests, _) => {
+                let steps = record.steps.iter();
+                steps.map(|step| step.requests_for(self.address)).sum()
+            }
+        }
     }
 }
 
@@ -80,7 +103,7 @@ pub struct Verdict {
 pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
     let mut tracker = LimitTracker::new(history);
-    let mut probe_rules = ProbeRules::default();
+    let mut budget = Budget::new(history);
     let mut control = Control::default();
     let mut needs_control = false;
     // The key `None` collects the requests for all other addresses.
@@ -97,7 +120,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
 
         // Work out how many extra requests the known limits allow in this step.
         tracker.record(step, without, with);
-        for (address, limit) in probe_rules.excuse(step, &tracker.hosts, &with.sent) {
+        for (address, limit) in budget.spend(step, &with.sent) {
             counts.entry(Some(address)).or_default().allow(limit, 1);
         }
         for (address, probes) in tracker.allowed_node_probes(step, with) {
@@ -178,6 +201,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 verdict.add(Difference {
                     kind: Kind::Reachability,
                     address: Some(address),
+                    network: Some(network),
                     step: index,
                     text: format!("step {}, `{step}`: {sender} {text}", index + 1),
                 });
@@ -236,6 +260,7 @@ impl Verdict {
             self.add(Difference {
                 kind: Kind::Reachability,
                 address: step.address(),
+                network: None,
                 step: index,
                 text: format!(
                     "step {}, `{step}`: the node replied only without the agent",
@@ -275,6 +300,7 @@ impl Verdict {
             self.add(Difference {
                 kind: Kind::Requests,
                 address,
+                network: None,
                 step: history.steps.len().saturating_sub(1),
                 text: format!(
                     "the node sent {} requests for {target}, versus {} without the agent",
@@ -311,10 +337,12 @@ fn describe_regression(
     outage: Duration,
 ) -> Option<String> {
     let allowed_delay = NOTICEABLE_DELAY + pings.with.stall.min(MAX_STALL);
-    if matches!(step, Step::PingFor(..)) {
-        describe_stream_regression(pings, outage, allowed_delay)
-    } else {
-        describe_first_reply_regression(pings, outage, allowed_delay)
+    match step {
+        Step::PingFor(..) => {
+            describe_stream_regression(pings, outage, allowed_delay, MAX_EXTRA_LOST_PINGS)
+        }
+        Step::Query(..) => describe_stream_regression(pings, outage, allowed_delay, 0),
+        _ => describe_first_reply_regression(pings, outage, allowed_delay),
     }
 }
 
@@ -323,6 +351,7 @@ fn describe_stream_regression(
     pings: &PingComparison<'_>,
     outage: Duration,
     allowed_delay: Duration,
+    max_extra_lost: usize,
 ) -> Option<String> {
     let PingComparison {
         network,
@@ -334,15 +363,12 @@ fn describe_stream_regression(
         observation
             .echoes_of(network)
             .filter(|echo| echo.sent >= outage)
-            .filter(|echo| {
-                echo.answered
-                    .is_none_or(|time| time > echo.sent + max_delay)
-            })
+            .filter(|echo| echo.is_later_than(max_delay))
             .count()
     };
     let baseline = count_lost_or_late(without, NOTICEABLE_DELAY);
     let actual = count_lost_or_late(with, allowed_delay);
-    if actual <= baseline + MAX_EXTRA_LOST_PINGS {
+    if actual <= baseline + max_extra_lost {
         return None;
     }
     Some(format!(

@@ -5,11 +5,10 @@ use anyhow::{Result, ensure};
 use crate::lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6, wait_until};
 use crate::rig::TIMEOUT;
 use crate::twins::history::History;
+use crate::twins::linux_host::forget_neighbours;
 
 /// Linux's default for `delay_first_probe_time`, in seconds.
 const DEFAULT_PROBE_DELAY: &str = "5";
-/// Linux's default for `base_reachable_time_ms`.
-const DEFAULT_REACHABLE_TIME: &str = "30000";
 const ONE_DAY: &str = "86400";
 
 pub(super) fn add_default_routes(lab: &Lab) -> Result<()> {
@@ -32,12 +31,8 @@ pub(super) fn reset_neighbours(lab: &Lab, history: &History) -> Result<()> {
     for family in ["ipv4", "ipv6"] {
         let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
         host.sysctl(&key, delay)?;
-        // Linux draws a reachable time of 15 to 45 s, and keeps it for five minutes unless this
-        // value is written. Without a new draw, a rerun would confirm a difference that is chance.
-        let key = format!("net/{family}/neigh/{BRIDGE}/base_reachable_time_ms");
-        host.sysctl(&key, DEFAULT_REACHABLE_TIME)?;
     }
-    Ok(host.ip(&format!("neigh flush dev {BRIDGE}\n"))?)
+    forget_neighbours(host, BRIDGE)
 }
 
 /// Waits until the host has resolved or given up each neighbour. A step of the agent takes time in

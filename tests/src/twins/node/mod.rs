@@ -7,6 +7,7 @@
 
 mod host;
 mod rows;
+mod wires;
 
 use std::net::IpAddr;
 use std::thread;
@@ -18,10 +19,11 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, History, Host,
+    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, History, LINUX_HOST,
     LabSize, Networks, Owner, Step,
 };
 use super::hosts::Hosts;
+use super::linux_host::LinuxHost;
 use super::load::Threads;
 use super::meter::Bucket;
 use super::packets::AddressPlan;
@@ -43,8 +45,6 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const QUIET: Duration = Duration::from_millis(130);
 /// Used instead of [`QUIET`] while the lab's threads are waiting for a CPU.
 const BUSY_QUIET: Duration = Duration::from_millis(750);
-/// Interval between announcements in a dispute. Stays within OVN's meter with three UDNs.
-const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of ports on the large localnet.
 const LARGE_LOCALNET_PORTS: u16 = 300;
 
@@ -106,6 +106,7 @@ pub struct Node {
     resolve_meter: Bucket,
     pub(super) manifests: Manifests,
     pods: Pods,
+    linux_host: LinuxHost,
     pub(super) wire: Wire,
     // Must be declared last so that it is dropped after the fields that use it.
     pub(super) lab: Lab,
@@ -142,6 +143,7 @@ impl Node {
         }
         let lab = builder.pods_on_networks(0..=udns.into()).start()?;
         host::add_default_routes(&lab)?;
+        let linux_host = LinuxHost::start(&lab)?;
 
         let mut node = Self {
             mode,
@@ -159,7 +161,8 @@ impl Node {
             service_ips: Vec::new(),
             resolve_meter: Bucket::default(),
             manifests: lab.manifests()?,
-            pods: Pods::open(&lab)?,
+            pods: Pods::open(&lab, &linux_host.netns)?,
+            linux_host,
             wire: Wire::attach(&lab)?,
             lab,
         };
@@ -173,26 +176,32 @@ impl Node {
                 let has_peer = false;
                 let observation = node.step(&step, has_peer)?;
                 let mut replies = senders().map(|network| observation.time_to_all_replies(network));
-                ensure!(replies.all(|reply| reply.is_some()), "{observation}");
+                let are_answered = replies.all(|reply| reply.is_some());
+                ensure!(
+                    are_answered && observation.linux_outage().is_zero(),
+                    "{observation}"
+                );
                 Ok(())
             })?;
         }
+        if has_large_localnet || udns > DEFAULT_UDNS {
+            node.pin_port_numbers()?;
+        }
         if has_large_localnet {
-            node.add_large_localnet()?;
+            node.lab
+                .add_localnet_with_ports(LARGE_LOCALNET_PORTS, None)?;
         }
         Ok(node)
     }
 
-    fn add_large_localnet(&mut self) -> Result<()> {
-        // `FLOOD` order depends on a hash of the port numbers. Pin them so that the same routers
-        // come after the large localnet in both labs.
+    /// The order of a fan-out depends on the port numbers. With equal numbers, the same routers of
+    /// both labs miss a frame that exceeds the meter or the resubmit limit.
+    fn pin_port_numbers(&self) -> Result<()> {
         for network in self.lab.networks() {
             let number = format!("ofport_request={}", 100 + network.0);
             self.lab
                 .vsctl(["set", "interface", &network.patch_port(), &number])?;
         }
-        self.lab
-            .add_localnet_with_ports(LARGE_LOCALNET_PORTS, None)?;
         Ok(())
     }
 
@@ -266,6 +275,7 @@ impl Node {
             .collect::<Result<_>>()?;
         self.set_churn(0)?;
         self.wire.check()?;
+        self.linux_host.wire.check()?;
         self.check_agent()?;
         self.agent = None;
         self.wire.state().noise = None;
@@ -331,11 +341,14 @@ impl Node {
             ensure!(rows.is_empty(), "{rows:?}");
             Ok(())
         })?;
-        *self.wire.state() = State {
-            address_plan,
-            hosts: Hosts::new(history),
-            ..State::default()
-        };
+        self.linux_host.reset()?;
+        for wire in self.wires() {
+            *wire.state() = State {
+                address_plan,
+                hosts: Hosts::new(history),
+                ..State::default()
+            };
+        }
         Ok(())
     }
 
@@ -375,7 +388,7 @@ impl Node {
             | Step::Refuse(..)
             | Step::Deliver(..)
             | Step::Leave(..) => {
-                self.wire.state().hosts.apply(step);
+                self.change_hosts(step);
                 observation.at = self.started.elapsed();
                 return Ok(observation);
             }
@@ -387,7 +400,7 @@ impl Node {
             Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service_ips)?,
             Step::DrainNode(address) => {
                 self.lab.import_node_route(address_plan.ip(address))?;
-                self.wire.state().hosts.apply(step);
+                self.change_hosts(step);
             }
             Step::Connect(address, ref networks, seconds) => {
                 let networks: Vec<_> = networks
@@ -418,8 +431,7 @@ impl Node {
                     .state()
                     .hosts
                     .seen_from_node(Owner::with_defaults(host));
-                self.wire
-                    .send(&address_plan.unsolicited_frames(address, sender, frame_kind))?;
+                self.send_frames(&address_plan.unsolicited_frames(address, sender, frame_kind))?;
             }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
             Step::Noise(rate) => self.wire.state().noise = Noise::with_rate(rate),
@@ -427,13 +439,11 @@ impl Node {
                 self.ping(address, networks, connections, Pace::PING, &mut observation)?;
             }
             Step::PingFor(address, ref networks, seconds) => {
-                self.ping(
-                    address,
-                    networks,
-                    1,
-                    Pace::continuous(seconds),
-                    &mut observation,
-                )?;
+                let pace = Pace::continuous(seconds);
+                self.ping(address, networks, 1, pace, &mut observation)?;
+            }
+            Step::Query(address, ref networks, count) => {
+                self.ping(address, networks, 1, Pace::rare(count), &mut observation)?;
             }
             Step::ExpireRows(_, ref networks) => self.delete_rows(networks, &ips)?,
             Step::Learn(address, ref networks) => self.insert_rows(address, networks, &ips)?,
@@ -489,6 +499,7 @@ impl Node {
         let destinations = self.address_plan().destinations(address);
         observation.at = self.started.elapsed();
         observation.echoes = self.pods.ping(networks, &destinations, connections, pace)?;
+        observation.linux_echoes = observation.echoes.remove(&LINUX_HOST).unwrap_or_default();
         observation.stall = threads.stall_time().saturating_sub(before);
         if !address.is_ipv6() {
             let routers_without_row = networks
@@ -497,51 +508,6 @@ impl Node {
             let packets =
                 routers_without_row.count() * destinations.len() * usize::from(connections);
             self.resolve_meter.take(packets.try_into()?, Instant::now());
-        }
-        Ok(())
-    }
-
-    fn send(&self, address: Address, host: Host, frame_kind: FrameKind) -> Result<()> {
-        let state = self.wire.state();
-        let owner = match frame_kind {
-            FrameKind::Probe => Some(Owner::with_defaults(host)),
-            _ => state.hosts.owner(address, host),
-        };
-        let owner = owner.map(|owner| state.hosts.seen_from_node(owner));
-        let frames = owner.map(|owner| {
-            state
-                .address_plan
-                .unsolicited_frames(address, owner, frame_kind)
-        });
-        drop(state);
-        self.wire.send(&frames.unwrap_or_default())
-    }
-
-    /// Makes `other` and the owner announce the address alternately, ending with the owner.
-    fn dispute(&self, address: Address, other: Host, seconds: u8) -> Result<()> {
-        let state = self.wire.state();
-        let address_plan = state.address_plan;
-        let owner = state.hosts.owners(address).first().copied();
-        drop(state);
-        let Some(owner) = owner else {
-            return Ok(());
-        };
-        // At `DISPUTE_INTERVAL`, each host announces twice per second.
-        let claimants = [Owner::with_defaults(other), owner].repeat(2 * usize::from(seconds));
-        for (index, &claimant) in claimants.iter().enumerate() {
-            thread::sleep(DISPUTE_INTERVAL);
-            // OVN ignores an announcement that matches its current flows, even if an update to them
-            // is pending.
-            let is_last = index + 1 == claimants.len();
-            if is_last {
-                self.settle()?;
-            }
-            let claimant = self.wire.state().hosts.seen_from_node(claimant);
-            self.wire.send(&address_plan.unsolicited_frames(
-                address,
-                claimant,
-                FrameKind::Announcement,
-            ))?;
         }
         Ok(())
     }

@@ -168,7 +168,9 @@ fn request_from_new_mac_excuses_up_to_three_probes() {
 #[test]
 fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
     for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
-        let twins = stale_row(&format!("agent start; move a4 h2; {step}; ping a4 1"));
+        let twins = stale_row(&format!(
+            "agent start; move a4 h2; send a4 h2 announcement; {step}; ping a4 1"
+        ));
         assert_eq!(
             twins
                 .source_row([H1, H1])
@@ -226,7 +228,7 @@ fn follower_must_resolve_without_running_agent() {
 
 #[test]
 fn stale_copy_is_excused_unless_baseline_source_is_correct() {
-    let moved = || stale_row("agent start; move a4 h2; ping a4 1");
+    let moved = || stale_row("agent start; move a4 h2; send a4 h2 request-for-node; ping a4 1");
     let copied = moved().source_row([H1, H1]).follower_row([NO_ROW, H1]);
     assert_eq!(copied.verdict(), excused_by(Limit::SilentMove));
     assert_eq!(
@@ -246,7 +248,10 @@ fn stale_copy_is_excused_unless_baseline_source_is_correct() {
 
 #[test]
 fn stale_static_binding_only_excuses_unannounced_move() {
-    let moved = |step| stale_row(&format!("agent start; move peer4 h3; {step}; ping peer4 1"));
+    let moved = |step| {
+        stale_row(&format!("agent start; move peer4 h3; {step}; ping peer4 1"))
+            .follower_row([H2, NO_ROW])
+    };
     let verdict = |step, host| moved(step).static_binding(host).verdict();
     assert_eq!(verdict("wait 1", Host(2)), excused_by(Limit::StaticBinding));
     assert_eq!(verdict("wait 1", Host(3)), differs(Kind::Reachability));
@@ -259,8 +264,9 @@ fn stale_static_binding_only_excuses_unannounced_move() {
 #[test]
 fn stray_mac_is_excused_until_orphaned_lookup_expires() {
     let verdict = |step, seconds| {
-        let text =
-            format!("agent start; move a4 h2; {step}; stray a4 h1 request-for-node; ping a4 1");
+        let text = format!(
+            "agent start; move a4 h2; send a4 h2 announcement; {step}; stray a4 h1 request-for-node; ping a4 1"
+        );
         stale_row(&text)
             .shared_lookup()
             .source_row([H1, H1])
@@ -274,40 +280,48 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
 }
 
 #[test]
-fn move_back_excuses_loss_only_if_unannounced() {
-    let verdict = |step| {
-        let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {step}; ping a4 1");
-        let mut twins = stale_row(&history)
-            .source_row([H1, H2])
-            .follower_row([H1, H2]);
-        // Make the first ping fail in both labs, so that the agent replaces the MAC of host 1.
-        let failed_ping = stale_row("ping a4 1")
-            .source_row([H1, H1])
-            .follower_row([H1, H1]);
-        let outage = &failed_ping.with.steps[0];
-        let first_ping = 2;
-        twins.without.steps[first_ping] = outage.clone();
-        twins.with.steps[first_ping] = outage.clone();
-        twins.verdict()
+fn silent_move_excuses_three_seconds_whatever_linux_loses() {
+    let verdict = |frame: &str, lost| {
+        Twins::parse(&format!("agent start; move a4 h2; {frame}talk a4 1 9"))
+            .stream(200, 45, lost)
+            .follower_row([H2, H1])
+            .linux_replies(&[false; 9])
+            .verdict()
     };
-    assert_eq!(verdict("wait 1"), excused_by(Limit::MovedBack));
+    assert_eq!(verdict("", 15), excused_by(Limit::SilentMove));
+    assert_eq!(verdict("", 20), differs(Kind::Reachability));
     assert_eq!(
-        verdict("send a4 h1 announcement"),
+        verdict("send a4 h2 announcement; ", 5),
         differs(Kind::Reachability)
     );
 }
 
 #[test]
-fn proxy_that_stood_in_is_excused_for_two_seconds_after_the_return() {
-    let verdict = |away: &str, seconds| {
-        let text = format!("agent start; move a4 h2; {away}proxy a4 h1; move a4 h2; ping a4 1");
-        let twins = Twins::parse(&text).reply_ms([Some(5), Some(2005)]);
-        let twins = twins.source_row([H2, H1]).follower_row([H2, H1]);
-        twins.starting_at_second(seconds).verdict()
+fn longer_loss_to_a_mac_that_replies_counts_unless_linux_has_it_too() {
+    for fault in ["proxy a4 h1", "share a4 h1; hang a4 h1"] {
+        let verdict = |linux: &[bool]| {
+            Twins::parse(&format!("agent start; move a4 h2; {fault}; talk a4 1 9"))
+                .stream(200, 45, 45)
+                .follower_row([H2, H1])
+                .linux_replies(linux)
+                .verdict()
+        };
+        assert_eq!(verdict(&[false; 9]), excused_by(Limit::AsLinux));
+        assert_eq!(verdict(&[true; 9]), differs(Kind::Reachability));
+        assert_eq!(verdict(&[false, true]), differs(Kind::Reachability));
+    }
+}
+
+#[test]
+fn rare_sender_may_lose_only_its_first_packet() {
+    let verdict = |lost| {
+        Twins::parse("agent start; move a4 h2; query a4 1 3")
+            .stream(5000, 3, lost)
+            .follower_row([NO_ROW, H1])
+            .verdict()
     };
-    assert_eq!(verdict("leave a4 h2; ", 0), excused_by(Limit::ProxyStandIn));
-    assert_eq!(verdict("leave a4 h2; ", 1), differs(Kind::Reachability));
-    assert_eq!(verdict("", 0), differs(Kind::Reachability));
+    assert_eq!(verdict(1), excused_by(Limit::SilentMove));
+    assert_eq!(verdict(2), differs(Kind::Reachability));
 }
 
 #[test]
@@ -328,13 +342,18 @@ fn outage_lasts_until_no_more_pings_are_lost() {
 
 #[test]
 fn departed_co_owner_does_not_excuse_loss() {
-    let twins = stale_row("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
+    let twins = stale_row(
+        "agent start; move a4 h1; share a4 h2; leave a4 h1; send a4 h2 announcement; ping a4 1",
+    );
     assert_eq!(twins.verdict(), differs(Kind::Reachability));
 }
 
 #[test]
 fn silent_move_is_excused_until_expiry_or_source_update() {
-    let moved = || stale_row("threshold 5; agent start; move a4 h2; ping a4 1").shared_lookup();
+    let moved = || {
+        stale_row("threshold 5; agent start; move a4 h2; send a4 h2 request-for-node; ping a4 1")
+            .shared_lookup()
+    };
     assert_eq!(
         moved()
             .source_row([H1, H1])
@@ -362,7 +381,7 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
 
 #[test]
 fn source_loss_is_judged_against_control_run() {
-    let twins = stale_row("agent start; move a4 h2; ping a4 0,1").shared_lookup();
+    let twins = stale_row("agent start; move a4 h2; agent stop; ping a4 0,1").shared_lookup();
     let mut twins = twins
         .source_row([H1, H1])
         .follower_row([NO_ROW, NO_ROW])
@@ -375,7 +394,7 @@ fn source_loss_is_judged_against_control_run() {
         .unwrap();
     assert_eq!(
         control.modified_history(&twins.history).to_string(),
-        "agent start; move a4 h2; ping a4 0"
+        "agent start; move a4 h2; agent stop; ping a4 0"
     );
 
     // The source's loss counts against the agent only if the control run gets a reply.
@@ -390,7 +409,7 @@ fn source_loss_is_judged_against_control_run() {
 
 #[test]
 fn host_loss_is_judged_against_control_run_if_source_has_no_row() {
-    let mut twins = Twins::parse("agent start; move peer4 h3; ping peer4 1,host")
+    let mut twins = Twins::parse("agent start; agent stop; move peer4 h3; ping peer4 1,host")
         .reply_ms([Some(5), Some(2005)])
         .follower_row([H2, H2])
         .sent_by_host()
@@ -401,7 +420,7 @@ fn host_loss_is_judged_against_control_run_if_source_has_no_row() {
         .unwrap();
     assert_eq!(
         control.modified_history(&twins.history).to_string(),
-        "agent start; move peer4 h3; ping peer4 host"
+        "agent start; agent stop; move peer4 h3; ping peer4 host"
     );
 
     let answered = twins.without.clone();

@@ -157,6 +157,36 @@ impl Twins {
         })
     }
 
+    /// Gives the Linux host one ping a second, with these results.
+    pub(super) fn linux_replies(self, replies: &[bool]) -> Self {
+        self.update_last_step([(); 2], |observation, ()| {
+            let echo = |(second, is_answered): (u64, &bool)| {
+                let sent = Duration::from_secs(second);
+                Echo {
+                    sent,
+                    answered: is_answered.then_some(sent),
+                }
+            };
+            observation.linux_echoes = vec![(0..).zip(replies).map(echo).collect()];
+        })
+    }
+
+    /// Adds `count` pings at this interval, of which the agent's lab loses the first `lost`.
+    pub(super) fn stream(self, interval_ms: u64, count: u64, lost: u64) -> Self {
+        self.update_last_step([0, lost], |observation, lost| {
+            let echo = |nth| {
+                let sent = Duration::from_millis(nth * interval_ms);
+                Echo {
+                    sent,
+                    answered: (nth >= lost).then_some(sent),
+                }
+            };
+            observation
+                .echoes
+                .insert(FOLLOWER, vec![(0..count).map(echo).collect()]);
+        })
+    }
+
     pub(super) fn only_heals(self) -> Self {
         self.update_last_step([false, true], |observation, only_heals| {
             observation.only_heals = only_heals;
