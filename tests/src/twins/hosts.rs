@@ -152,6 +152,11 @@ impl Hosts {
         deliveries.filter(|_| !self.has_proxy_fabric)
     }
 
+    /// Whether a MAC that serves nothing replies for `address`: a proxy, or an owner that hangs.
+    pub(super) fn has_useless_responder(&self, address: Address) -> bool {
+        self.proxy(address).is_some() || self.hung.iter().any(|(hung, _)| *hung == address)
+    }
+
     pub(super) fn apply(&mut self, step: &Step) {
         match *step {
             Step::Move(address, owner) => {

@@ -345,22 +345,24 @@ impl LimitTracker {
         if self.agent != Agent::Running {
             return None;
         }
+        let stale_mac = self
+            .mac_in_use(with, network)
+            .filter(|mac| !self.hosts.accepts(address, *mac));
         // Linux needs up to a minute to leave a dead MAC. That excuses no follower if traffic
         // shows the move, because healing promises more.
-        let may_wait_for_linux = !is_follower(network)
-            || self.misleading_traffic.contains(&address)
-            || self.hosts.proxy(address).is_some();
+        let may_heal_slowly = !is_follower(network) || self.misleading_traffic.contains(&address);
+        let may_wait_for_linux =
+            self.hosts.has_useless_responder(address) || (stale_mac.is_some() && may_heal_slowly);
         let linux_outage = with.linux_outage();
         if may_wait_for_linux && !linux_outage.is_zero() {
             return Some(Limit::AsLinux.excuse_for(linux_outage.saturating_add(MAX_HEALING_TIME)));
         }
 
-        let mac = self.mac_in_use(with, network)?;
+        let mac = stale_mac?;
         // A follower's request would have corrected the source and the host too.
         let lacks_request = !is_follower(network) && self.stale_copies.get(&address) == Some(&mac);
-        let is_stale = !self.hosts.accepts(address, mac);
         let outage = self.until_expiry(pings).min(MAX_HEALING_TIME);
-        (is_stale && (lacks_request || self.silently_moved.contains(&address)))
+        (lacks_request || self.silently_moved.contains(&address))
             .then(|| Limit::SilentMove.excuse_for(outage))
     }
 
