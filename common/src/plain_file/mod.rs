@@ -1,13 +1,12 @@
 //! Reads small files into memory, with a size limit and without blocking on special files.
 
-// Not gated on Unix, because the kubectl plugin also uses `text` on Windows.
 pub mod text;
 
 #[cfg(unix)]
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::{
     fs::OpenOptions,
     io::{self, Read as _},
-    os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
 
@@ -19,12 +18,11 @@ use nix::fcntl::OFlag;
 ///
 /// # Errors
 /// If the file cannot be read, is not a regular file, or has more than `max` bytes.
-#[cfg(unix)]
 pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
-    let file = OpenOptions::new()
-        .read(true)
-        .custom_flags(OFlag::O_NONBLOCK.bits())
-        .open(path)?;
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    options.custom_flags(OFlag::O_NONBLOCK.bits());
+    let file = options.read(true).open(path)?;
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
@@ -43,7 +41,6 @@ pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// If [`read`] fails or the file is not text.
-#[cfg(unix)]
 pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
     Ok(text::decode(&read(path, max)?)?.into_owned())
 }
