@@ -46,6 +46,8 @@ enum Check {
     Deny,
     /// Run clippy on the eBPF crate, treating warnings as errors
     Ebpf,
+    /// Type-check the kubectl plugin for Windows and macOS
+    Plugin,
     /// Run clippy on everything else, treating warnings as errors
     Clippy,
     /// Run rustdoc, treating warnings as errors
@@ -66,7 +68,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     // These checks use separate target directories, so they can run in parallel with the others.
     let (background_checks, foreground_checks) = selected
         .iter()
-        .partition(|check| matches!(check, Check::Deny | Check::Ebpf));
+        .partition(|check| matches!(check, Check::Deny | Check::Ebpf | Check::Plugin));
     let failed = thread::scope(|scope| {
         let background = scope.spawn(|| run_checks(workspace, background_checks));
         let mut failed = run_checks(workspace, foreground_checks);
@@ -97,6 +99,7 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
             Check::Workflows => check_workflows(workspace),
             Check::Deny => check_dependencies(workspace),
             Check::Ebpf => run_clippy_on_ebpf(workspace),
+            Check::Plugin => check_plugin(workspace),
             Check::Clippy => run_clippy(workspace),
             Check::Docs => check_docs(workspace),
             Check::Api => api::check(workspace),
@@ -157,6 +160,22 @@ fn run_clippy_on_ebpf(workspace: &Workspace) -> anyhow::Result<()> {
     let mut ebpf = build_ebpf::cargo(workspace, &toolchain, clippy)?;
     ebpf.args(["--bins", "--all-features", "--", "--deny=warnings"]);
     exec::run(&mut ebpf)
+}
+
+/// Checks one target of each operating system in the release workflow. Clippy covers Linux.
+fn check_plugin(workspace: &Workspace) -> anyhow::Result<()> {
+    let no_cc = workspace.root.join(".cargo/no-cc");
+    for target in ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"] {
+        let mut cargo = workspace.cargo();
+        cargo
+            .args(["check", "--locked", "--package=neighsteer-kubectl"])
+            .args(["--target", target])
+            .env("RUSTC", setup::conda::rustc_for(workspace, target)?)
+            .env("CARGO_TARGET_DIR", workspace.target.join("platforms"))
+            .envs([("TARGET_CC", &no_cc), ("TARGET_AR", &no_cc)]);
+        exec::run(&mut cargo)?;
+    }
+    Ok(())
 }
 
 fn check_docs(workspace: &Workspace) -> anyhow::Result<()> {

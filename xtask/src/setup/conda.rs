@@ -1,11 +1,18 @@
-//! Fetches pinned static binaries from conda-forge for tools that Debian doesn't package.
+//! Fetches pinned tools that Debian doesn't package from conda-forge.
 
-use std::{path::PathBuf, process::Command};
+use std::{
+    env::consts::ARCH,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::Context as _;
 
 use super::tools;
-use crate::{exec, files, progress, workspace::Workspace};
+use crate::{exec, files, workspace::Workspace};
+
+/// The compiler for other operating systems.
+const RUST_VERSION: &str = "1.96.0";
 
 /// A tool that ships as a single binary.
 pub(crate) struct Program {
@@ -55,24 +62,45 @@ impl Program {
         if program.is_file() {
             return Ok(program);
         }
-        let Some(micromamba) = exec::find_program("micromamba") else {
+        if exec::find_program("micromamba").is_none() {
             return exec::find_program(name).with_context(|| {
                 format!("missing: {name}; install {name} {version} or micromamba in PATH")
             });
-        };
-        let step = progress::step(format!("fetching {name}"));
+        }
         let prefix = folder.join("prefix");
-        files::remove_dir(&prefix)?;
-        let mut create = Command::new(micromamba);
-        create.args(["create", "--yes", "--prefix"]).arg(&prefix);
-        create.args(["--override-channels", "--channel", "conda-forge"]);
-        create.arg(format!("{package}={version}"));
-        exec::run_with_progress(&mut create, &step)
-            .with_context(|| format!("cannot fetch {name}"))?;
+        install(name, &prefix, &[format!("{package}={version}")])?;
         // Move the binary into place last, so an interrupted run can't leave a partial file.
         files::rename(&prefix.join("bin").join(name), &program)?;
         files::remove_dir(&prefix)?;
-        step.done();
         Ok(program)
     }
+}
+
+/// Returns a rustc that has the standard library of `target`. Without micromamba, that is rustup's.
+pub(crate) fn rustc_for(workspace: &Workspace, target: &str) -> anyhow::Result<PathBuf> {
+    if exec::find_program("micromamba").is_none() {
+        exec::capture(Command::new("rustup").args(["target", "add", target]))?;
+        return Ok("rustc".into());
+    }
+    let name = format!("rust-{RUST_VERSION}-{target}");
+    let (folder, _lock) = tools::lock_cache_dir(workspace, &name)?;
+    if !folder.is_dir() {
+        let host = format!("rust-std-{ARCH}-unknown-linux-gnu");
+        let packages = ["rust", &host, &format!("rust-std-{target}")];
+        let packages = packages.map(|package| format!("{package}={RUST_VERSION}"));
+        let part = folder.with_file_name(format!("{name}.part"));
+        install(&name, &part, &packages)?;
+        files::rename(&part, &folder)?;
+    }
+    Ok(folder.join("bin/rustc"))
+}
+
+/// Replaces `prefix` with these packages. The programs run without the packages' dependencies.
+fn install(name: &str, prefix: &Path, packages: &[String]) -> anyhow::Result<()> {
+    files::remove_dir(prefix)?;
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--yes", "--no-deps", "--override-channels"]);
+    create.args(["--channel", "conda-forge", "--prefix"]);
+    let step = format!("fetching {name}");
+    exec::run_step(step, create.arg(prefix).args(packages))
 }
