@@ -15,6 +15,8 @@ use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// Trust only Debian's keyring. By default, apt would accept any key the host trusts.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+/// Debian moves a release here from the mirrors when its support has ended.
+const OLD_RELEASES: &str = "http://archive.debian.org/debian";
 /// Dependencies to skip. They are only needed by package scripts or by programs we never run.
 const SKIPPED_DEPENDENCIES: [&str; 13] = [
     "adduser",
@@ -57,7 +59,7 @@ impl Suite {
     /// Opens a suite, downloading its package index if it is missing or stale.
     ///
     /// # Errors
-    /// Fails if none of the configured apt sources provides a Debian-signed copy of the suite.
+    /// Fails if neither an apt source nor [`OLD_RELEASES`] has a Debian-signed copy of the suite.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
         let architecture = exec::capture(Command::new("dpkg").arg("--print-architecture"))?;
         Self::open_for(workspace, name, architecture.trim())
@@ -70,15 +72,14 @@ impl Suite {
         architecture: &str,
     ) -> anyhow::Result<Self> {
         let mut reasons = String::new();
-        for archive in archives(&index_uris()?, ArchiveKind::Main) {
-            match Self::from_archive(workspace, &archive, name, architecture) {
+        let mirrors = archives(&index_uris()?, ArchiveKind::Main);
+        for archive in mirrors.iter().map(String::as_str).chain([OLD_RELEASES]) {
+            match Self::from_archive(workspace, archive, name, architecture) {
                 Ok(suite) => return Ok(suite),
                 Err(error) => reasons.push_str(&format!("\n{archive}: {error:#}")),
             }
         }
-        bail!(
-            "no configured apt source provides Debian {name} signed by a key in {KEYRING}{reasons}"
-        )
+        bail!("no apt source provides Debian {name} signed by a key in {KEYRING}{reasons}")
     }
 
     fn from_archive(
