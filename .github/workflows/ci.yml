@@ -25,7 +25,7 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal --no-self-update
@@ -45,7 +45,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # `lint api` compares the crates with those of the last release.
           fetch-depth: 0
@@ -56,16 +56,16 @@ jobs:
         # With rust-src, xtask would prefer this compiler to Debian's, and could not compare the committed eBPF objects.
         run: rustup component add clippy rustfmt
       # The versions of Helm and actionlint are those of xtask/src/setup/conda.rs.
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: stable
           cache: false
       - name: Install actionlint, which Go verifies against its checksum database
         run: GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             /usr/local/cargo/registry
@@ -74,7 +74,7 @@ jobs:
           restore-keys: ci-${{ strategy.job-index }}-
       - name: Keep the gate on a copy of Debian sid with which it has passed
         if: matrix.script == 'run lab' || matrix.script == 'run vm'
-        uses: actions/cache@v4
+        uses: actions/cache@v6
         with:
           path: target/trees/sid
           key: sid-${{ strategy.job-index }}-${{ hashFiles('xtask/src/setup/trees.rs') }}

@@ -30,7 +30,7 @@ jobs:
     env:
       CARGO_PROFILE_RELEASE_STRIP: "true"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - if: runner.os == 'Linux'
@@ -40,7 +40,7 @@ jobs:
           echo TARGET_CC=musl-gcc >>"$GITHUB_ENV"
       - run: rustup toolchain install 1.95 --profile minimal --no-self-update --target ${{ matrix.target }}
       - run: cargo +1.95 install --locked --path userspace/kubectl --root target/plugin --target ${{ matrix.target }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: target/plugin/bin
@@ -53,7 +53,7 @@ jobs:
     # A newer Debian can link to a glibc after 2.34, which `cargo xtask release` refuses.
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -62,10 +62,10 @@ jobs:
       - name: Check that the tag is the workspace's version
         if: github.event_name == 'push'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: "*-*-*"
           path: target/plugins
@@ -73,7 +73,7 @@ jobs:
         run: |
           for folder in target/plugins/*; do set -- "$@" --plugin-target "${folder##*/}=$folder"; done
           cargo xtask release --arm64 --image-repository "ghcr.io/${GITHUB_REPOSITORY,,}" "$@"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files
           path: target/release-files
@@ -90,10 +90,10 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: files
           path: files
