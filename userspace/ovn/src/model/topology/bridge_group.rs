@@ -27,7 +27,7 @@ pub struct BridgeGroup {
     /// behind another port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_mac: Option<Mac>,
-    /// `Bridge.datapath_type`: empty or `system` for the kernel datapath, `netdev` for userspace.
+    /// `Bridge.datapath_type`: empty or `system` for the kernel datapath, else `netdev` or `doca`.
     pub datapath_type: Arc<str>,
     /// The host-facing port.
     pub host: HostEndpoint,

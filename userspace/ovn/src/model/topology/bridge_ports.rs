@@ -249,19 +249,17 @@ impl<'a> BridgeView<'a> {
         exactly_one(dpdk.chain(patches))
     }
 
-    /// Whether any interface on the bridge has the type `dpdk`.
+    /// Whether the bridge has one of [`Self::dpdk_ports`].
     pub(super) fn has_dpdk_port(&self) -> bool {
-        self.interfaces_by_port
-            .values()
-            .flatten()
-            .any(|interface| &*interface.kind == "dpdk")
+        self.dpdk_ports().next().is_some()
     }
 
-    /// The ports that have an interface of type `dpdk`.
+    /// The ports that have an interface of type `dpdk`, or of OVS-DOCA's equivalent, `doca`.
     pub(super) fn dpdk_ports(&self) -> impl Iterator<Item = &'a str> {
+        let is_dpdk = |interface: &&Interface| matches!(&*interface.kind, "dpdk" | "doca");
         self.interfaces_by_port
             .iter()
-            .filter(|(_, members)| members.iter().any(|member| &*member.kind == "dpdk"))
+            .filter(move |(_, members)| members.iter().any(is_dpdk))
             .map(|(name, _)| *name)
     }
 

@@ -175,10 +175,12 @@ fn bond_members_are_ingress_ports_with_active_first() {
 }
 
 #[test]
-fn dpdk_uplink_is_detected_but_not_monitored() {
-    for (members, expected_description) in [
-        (&MEMBERS[..1], "eth0"),
-        (&MEMBERS[..], "bond bond0 of eth0, eth1"),
+fn dpdk_or_doca_uplink_is_detected_but_not_monitored() {
+    for (kind, members, expected_description) in [
+        ("dpdk", &MEMBERS[..1], "eth0"),
+        ("dpdk", &MEMBERS[..], "bond bond0 of eth0, eth1"),
+        ("doca", &MEMBERS[..1], "eth0"),
+        ("doca", &MEMBERS[..], "bond bond0 of eth0, eth1"),
     ] {
         let mut node = Node::default();
         node.add_bridge_mapping("physnet", "breth0");
@@ -186,7 +188,7 @@ fn dpdk_uplink_is_detected_but_not_monitored() {
         node.add_bond("breth0", members);
         node.add_network(&Network::default_network());
         for member in members {
-            node.set(Table::Interface, member, &[("type", text("dpdk"))]);
+            node.set(Table::Interface, member, &[("type", text(kind))]);
         }
         let group = group(&node);
         assert_eq!(unmonitored_reason(&group), UplinkPath::DPDK);
@@ -194,9 +196,14 @@ fn dpdk_uplink_is_detected_but_not_monitored() {
     }
 }
 
-/// NVIDIA's DOCA Platform Framework (DPF) puts a chain of bridges between breth0 and the wire.
 #[test]
 fn dpf_uplink_is_inferred_but_not_monitored() {
+    check_dpf_uplink("dpdk");
+    check_dpf_uplink("doca");
+}
+
+/// NVIDIA's DOCA Platform Framework (DPF) puts a chain of bridges between breth0 and the wire.
+fn check_dpf_uplink(port_type: &str) {
     let mut node = Node::default();
     node.add_bridge_mapping("physnet", "breth0");
     for bridge in ["breth0", "br-sfc", "br-hbn", "br-phy"] {
@@ -221,7 +228,7 @@ fn dpf_uplink_is_inferred_but_not_monitored() {
             );
         }
     }
-    node.add_port("breth0", "pf0hpf", "dpdk", number(40), &[]);
+    node.add_port("breth0", "pf0hpf", port_type, number(40), &[]);
     node.add_network(&Network::default_network());
 
     // Mark pf0hpf as the host's representor, so that it is not mistaken for the uplink.
@@ -241,7 +248,7 @@ fn dpf_uplink_is_inferred_but_not_monitored() {
         "bridge br-sfc has no port of type system"
     );
 
-    node.add_port("br-phy", "p0", "dpdk", number(1), &[]);
+    node.add_port("br-phy", "p0", port_type, number(1), &[]);
     let group = dpu_group(&node);
     assert_eq!(group.describe_uplink(), "p30breth0 to bridge br-sfc");
     assert_eq!(unmonitored_reason(&group), UplinkPath::DPDK);
