@@ -20,6 +20,14 @@ metadata:
   name: neighsteer
   namespace: dpf-operator-system
 spec:
+  # DPF 26.8 and later require this field. Remove it for 26.4 and earlier, which do not know it.
+  security:
+    privileged: false
+  serviceDaemonSet:
+    # An upgrade changes a few DPUs at a time, and each new agent takes over from the old one.
+    updateStrategy:
+      type: RollingUpdate
+      rollingUpdate: { maxSurge: 5%, maxUnavailable: 0 }
   helmChart:
     source:
       repoURL: oci://REGISTRY/charts

@@ -21,10 +21,10 @@ fn schema(name: &str) -> Value {
 }
 
 /// The output of `helm template`.
-struct Rendered {
-    daemon_set: Value,
+pub struct Rendered {
+    pub daemon_set: Value,
     /// The `# WARNING` comments in the output, concatenated.
-    warnings: String,
+    pub warnings: String,
 }
 
 /// Runs `helm template` with these values. Returns `None` if Helm is missing.
@@ -54,7 +54,7 @@ fn template_chart(chart: &str, values: &str, flags: &[&str]) -> Option<Output> {
 }
 
 /// Renders the DaemonSet with these values. Returns `None` if Helm is missing.
-fn render(values: &str, is_upgrade: bool) -> Option<Rendered> {
+pub fn render(values: &str, is_upgrade: bool) -> Option<Rendered> {
     let upgrade = format!("--is-upgrade={is_upgrade}");
     let output = template(values, &["--show-only=templates/daemonset.yaml", &upgrade])?;
     assert!(output.status.success(), "{values}: {output:?}");

@@ -4,6 +4,7 @@
 
 mod chart;
 mod command_line;
+mod dpf;
 mod fixtures;
 mod kubeconfigs;
 #[path = "../kubectl/network.rs"]

@@ -31,7 +31,7 @@ pub(super) fn expect_warning(chart: &Chart, values: &Value, text: &str) -> anyho
     Ok(())
 }
 
-pub(super) fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result<()> {
+fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
         found.is_empty(),

@@ -50,12 +50,13 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
     ))?;
 
     // Take the DPUService's Helm values, and restrict the agent to one node.
-    let mut values =
-        serde_saphyr::from_str::<Value>(service_yaml)?["spec"]["helmChart"]["values"].take();
+    let mut spec = serde_saphyr::from_str::<Value>(service_yaml)?["spec"].take();
+    let mut values = spec["helmChart"]["values"].take();
+    values["serviceDaemonSet"] = spec["serviceDaemonSet"].take();
     let on_this_node = json!({ "matchExpressions": [
         { "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] },
     ] });
-    values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [on_this_node] } });
+    values["serviceDaemonSet"]["nodeSelector"] = json!({ "nodeSelectorTerms": [on_this_node] });
     // Use the chart's default image instead of the manifest's placeholder registry.
     values["image"] = json!({});
     // Installation and removal must also work if the DaemonSet does not have its default name.
