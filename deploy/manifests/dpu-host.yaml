@@ -46,6 +46,15 @@ spec:
                 operator: DoesNotExist
               - key: k8s.ovn.org/dpu-host
                 operator: Exists
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+            - matchExpressions:
+              - key: k8s.ovn.org/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu-host
+                operator: Exists
       tolerations:
         - operator: Exists
       terminationGracePeriodSeconds: 10

@@ -46,6 +46,15 @@ spec:
                 operator: DoesNotExist
               - key: k8s.ovn.org/dpu-host
                 operator: Exists
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+            - matchExpressions:
+              - key: k8s.ovn.org/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu-host
+                operator: Exists
       tolerations:
         - operator: Exists
       terminationGracePeriodSeconds: 10
@@ -181,6 +190,15 @@ spec:
               - key: k8s.ovn.org/dpu
                 operator: Exists
               - key: k8s.ovn.org/dpu-host
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu-host
+                operator: DoesNotExist
+            - matchExpressions:
+              - key: k8s.ovn.org/dpu-host
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu
+                operator: Exists
+              - key: network.operator.openshift.io/dpu-host
                 operator: DoesNotExist
       tolerations:
         - operator: Exists
@@ -322,6 +340,10 @@ spec:
               - key: k8s.ovn.org/dpu
                 operator: DoesNotExist
               - key: k8s.ovn.org/dpu-host
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu-host
                 operator: DoesNotExist
       tolerations:
         - operator: Exists

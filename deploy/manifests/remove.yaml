@@ -46,6 +46,10 @@ spec:
                 operator: DoesNotExist
               - key: k8s.ovn.org/dpu-host
                 operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu
+                operator: DoesNotExist
+              - key: network.operator.openshift.io/dpu-host
+                operator: DoesNotExist
       tolerations:
         - operator: Exists
       terminationGracePeriodSeconds: 10

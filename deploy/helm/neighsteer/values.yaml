@@ -48,6 +48,7 @@ tolerations:
 affinity: {}
 
 # Which nodes get an agent: ordinary ones, DPUs (k8s.ovn.org/dpu), and hosts of DPUs (k8s.ovn.org/dpu-host).
+# OpenShift's labels network.operator.openshift.io/dpu and network.operator.openshift.io/dpu-host count too.
 tags:
   neighsteer-node: true
   neighsteer-dpu: false

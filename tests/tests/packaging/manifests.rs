@@ -99,6 +99,55 @@ fn agent_accepts_settings_from_every_profile() {
     assert_eq!(modes.len(), 3, "{modes:?}");
 }
 
+/// Returns whether a node with these labels meets the node affinity of a DaemonSet.
+fn selects(daemon_set: &Value, labels: &[&str]) -> bool {
+    let affinity = &daemon_set["spec"]["template"]["spec"]["affinity"]["nodeAffinity"];
+    let terms = &affinity["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+    let holds = |expression: &Value| {
+        let has_label = labels.contains(&expression["key"].as_str().unwrap());
+        expression["operator"] == if has_label { "Exists" } else { "DoesNotExist" }
+    };
+    let mut terms = terms.as_array().unwrap().iter();
+    terms.any(|term| {
+        let expressions = term["matchExpressions"].as_array().unwrap();
+        expressions.iter().all(holds)
+    })
+}
+
+#[test]
+fn labels_of_ovn_kubernetes_and_openshift_select_one_kind_of_agent() {
+    let objects = objects();
+    let (dpu, host) = ("k8s.ovn.org/dpu", "k8s.ovn.org/dpu-host");
+    let openshift_dpu = "network.operator.openshift.io/dpu";
+    let openshift_host = "network.operator.openshift.io/dpu-host";
+    for (labels, expected_mode) in [
+        (&[][..], "full"),
+        (&["network.operator.openshift.io/smart-nic"], "full"),
+        (&[dpu], "dpu"),
+        (&[openshift_dpu], "dpu"),
+        (&[dpu, openshift_dpu], "dpu"),
+        (&[host], "dpu-host"),
+        (&[openshift_host], "dpu-host"),
+        (&[host, openshift_host], "dpu-host"),
+    ] {
+        let modes: BTreeSet<_> = objects
+            .iter()
+            .filter(|(_, object)| object["kind"] == "DaemonSet" && selects(object, labels))
+            .filter_map(|(_, object)| object["spec"]["selector"]["matchLabels"]["mode"].as_str())
+            .collect();
+        assert_eq!(modes, BTreeSet::from([expected_mode]), "{labels:?}");
+    }
+}
+
+#[test]
+fn installation_page_names_every_manifest() {
+    let page = include_str!("../../../docs/install.md");
+    for file in files() {
+        let name = file.file_name().unwrap().to_str().unwrap();
+        assert!(page.contains(&format!("/manifests/{name})")), "{name}");
+    }
+}
+
 /// Runs `kubectl` on `file` and returns its output, one line per object.
 async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> {
     let output = tokio::process::Command::new("kubectl")

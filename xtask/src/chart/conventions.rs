@@ -123,7 +123,7 @@ impl Chart<'_> {
                 json!([{ "key": "edge", "operator": "Exists" }]),
             ),
             (&format!("{term}/0/key"), json!("k8s.ovn.org/dpu")),
-            (&format!("{term}/2/values"), json!(["b"])),
+            (&format!("{term}/4/values"), json!(["b"])),
         ];
         self.expect_fields(&values, "/spec/template", &pod)?;
 

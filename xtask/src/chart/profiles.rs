@@ -17,13 +17,14 @@ pub(super) struct Profile {
 }
 
 /// Returns all profiles for the chart at `chart`.
-pub(super) fn all(chart: &Path) -> [Profile; 8] {
+pub(super) fn all(chart: &Path) -> [Profile; 9] {
     let file = |name| Values::File(chart.join(name));
     let profile = |name, values, template| Profile {
         name,
         values,
         template,
     };
+    let heal = Values::Json(json!({ "heal": true }));
     let remove = Values::Json(json!({ "global": { "neighsteer": { "remove": true } } }));
     let monitoring = Values::Json(json!({ "monitoring": {
         "enableServiceMonitor": true, "enablePrometheusRule": true, "enableDashboard": true,
@@ -33,6 +34,7 @@ pub(super) fn all(chart: &Path) -> [Profile; 8] {
     let policy = Values::Json(json!({ "networkPolicy": { "enabled": true } }));
     [
         profile("observe", vec![], ALL_TEMPLATES),
+        profile("heal", vec![heal], ALL_TEMPLATES),
         profile("steer", vec![file("values-steer.yaml")], ALL_TEMPLATES),
         profile("dpu", vec![file("values-dpu.yaml")], ALL_TEMPLATES),
         profile(

@@ -73,15 +73,26 @@
 
 {{- /* A node must match one of the required terms, so each term also selects the kind of node, and has one of DPF's terms. */}}
 {{- define "neighsteer.affinity" }}
+{{- /* A node has its kind's label from OVN-Kubernetes or from OpenShift, and no label of another kind. */}}
+{{- $prefixes := list "k8s.ovn.org/" "network.operator.openshift.io/" }}
+{{- $alternatives := list }}
+{{- range $present := $prefixes }}
 {{- $ofKind := list }}
-{{- range $mode := .top.dpuCluster.enabled | ternary (list "dpu-host") (list "dpu" "dpu-host") }}
-{{- $ofKind = append $ofKind (dict "key" (print "k8s.ovn.org/" $mode) "operator" (eq $.kind.mode $mode | ternary "Exists" "DoesNotExist")) }}
+{{- range $prefix := $prefixes }}
+{{- range $mode := $.top.dpuCluster.enabled | ternary (list "dpu-host") (list "dpu" "dpu-host") }}
+{{- if or (ne $mode $.kind.mode) (eq $prefix $present) }}
+{{- $ofKind = append $ofKind (dict "key" (print $prefix $mode) "operator" (eq $.kind.mode $mode | ternary "Exists" "DoesNotExist")) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $alternatives = append $alternatives $ofKind | uniq }}
 {{- end }}
 {{- $affinity := .top.affinity | default dict | deepCopy }}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
 {{- $terms := list }}
 {{- range $own := dig "nodeAffinity" $required "nodeSelectorTerms" list $affinity | default (list dict) }}
 {{- range $ofDpf := dig "nodeSelector" "nodeSelectorTerms" list $.top.serviceDaemonSet | default (list dict) }}
+{{- range $ofKind := $alternatives }}
 {{- $term := dict }}
 {{- range $key, $first := dict "matchExpressions" $ofKind "matchFields" list }}
 {{- with concat $first (dig $key list $own) (dig $key list $ofDpf) }}
@@ -89,6 +100,7 @@
 {{- end }}
 {{- end }}
 {{- $terms = append $terms $term }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- mergeOverwrite $affinity (dict "nodeAffinity" (dict $required (dict "nodeSelectorTerms" $terms))) | toYaml }}
