@@ -20,6 +20,7 @@ mod support;
 mod suspension;
 mod swap;
 mod topology;
+mod undecided;
 mod uplink_group;
 
 use neighsteer_tests::rig;

@@ -117,6 +117,9 @@ async fn agent_catches_up_after_rows_expire_during_downtime() {
     mirror.write(&offline_changes).await;
     mirror.insert_source_bindings(&["10.0.0.4"]).await;
     mirror.restart_mirror().await;
+    mirror
+        .confirm_source_mac("10.0.0.3", "02:00:00:00:00:33")
+        .await;
     let rows = mirror.converge().await;
 
     for (ip, expected) in [

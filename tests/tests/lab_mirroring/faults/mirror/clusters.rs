@@ -55,6 +55,9 @@ async fn writes_resume_after_leader_is_killed() {
             mirror.status().synced
         })
         .await;
+    mirror
+        .confirm_source_mac("10.0.0.3", "02:00:00:00:00:33")
+        .await;
     assert_all_mirrored(&mut mirror, 2).await;
 }
 

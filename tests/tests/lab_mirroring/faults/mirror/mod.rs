@@ -31,9 +31,10 @@ use neighsteer::{
     topology::BridgeGroup,
     writer::Retry,
 };
+use neighsteer_ovn::neighbours::Decision;
 use neighsteer_tests::{
     database::DatabaseServer,
-    mirroring::{LoopEvent, Mirroring, SOURCE, follower_port, group},
+    mirroring::{BRIDGE, LoopEvent, Mirroring, SOURCE, follower_port, group},
     southbound::{self, now},
 };
 
@@ -123,6 +124,21 @@ impl<S> MirrorHarness<S> {
             self.settings,
         )
         .await
+    }
+
+    /// Lets a frame confirm the MAC that the source has got for `ip` during a fault. Without one,
+    /// the mirror leaves rows alone that disagree when it starts or reconnects.
+    pub async fn confirm_source_mac(&mut self, ip: &str, mac: &str) {
+        let (ip, mac) = (ip.parse().unwrap(), mac.parse().unwrap());
+        self.run_until("the source's new MAC", |harness| {
+            let mirror = harness.mirroring.mirrors.for_bridge(BRIDGE).unwrap();
+            harness.status().synced && mirror.bindings(ip).source == Some(mac)
+        })
+        .await;
+        let now = Clock::shifted(Arc::clone(&self.clock_offset_ms)).now();
+        let mirror = self.mirroring.mirrors.for_bridge_mut(BRIDGE).unwrap();
+        mirror.follow(ip, Some(Decision::Use(mac)), now);
+        mirror.follow(ip, None, now);
     }
 
     /// Simulates the source learning `ips` by inserting a freshly timestamped row for each.

@@ -53,6 +53,9 @@ fn changes_during_network_outage_are_mirrored_afterwards() {
             .await;
 
         cable.reconnect().unwrap();
+        harness
+            .confirm_source_mac("10.0.0.1", "02:00:00:00:00:11")
+            .await;
         let rows = harness.converge().await;
         for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
             assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");

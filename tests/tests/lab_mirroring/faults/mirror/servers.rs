@@ -75,6 +75,9 @@ async fn latest_state_is_written_after_server_hang() {
     mirror
         .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:12")])
         .await;
+    mirror
+        .confirm_source_mac("10.0.0.1", "02:00:00:00:00:12")
+        .await;
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
         assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:12");
@@ -100,6 +103,9 @@ async fn stale_writes_do_not_undo_changes_after_reconnect() {
     let deletion = delete_binding(&follower_port(3), "10.0.0.2");
     mirror
         .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:22"), deletion])
+        .await;
+    mirror
+        .confirm_source_mac("10.0.0.1", "02:00:00:00:00:22")
         .await;
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {

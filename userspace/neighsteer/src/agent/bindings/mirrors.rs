@@ -94,7 +94,9 @@ impl Mirrors {
         self.set.mirrors.get(bridge)
     }
 
-    pub(crate) fn for_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
+    /// Like [`for_bridge`](Self::for_bridge), to pass the mirror decisions and requests.
+    #[doc(hidden)]
+    pub fn for_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
         self.set.mirrors.get_mut(bridge)
     }
 

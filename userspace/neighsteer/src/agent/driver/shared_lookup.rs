@@ -48,8 +48,10 @@ impl Driver {
                 .mirrors
                 .as_ref()
                 .and_then(|mirrors| mirrors.for_bridge(bridge));
-            let pinned_macs = mirror.into_iter().flat_map(Mirror::kept_macs);
-            group.exceptions = pinned_macs.map(|(ip, mac)| (ip, Some(mac))).collect();
+            group.exceptions = mirror
+                .into_iter()
+                .flat_map(Mirror::lookup_exceptions)
+                .collect();
             let excluded_addresses = self.config.node_addresses.iter().map(|ip| (*ip, None));
             group.exceptions.extend(excluded_addresses);
             group.followers_without_packet_ins = mirror

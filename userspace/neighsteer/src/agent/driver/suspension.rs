@@ -10,7 +10,7 @@ use std::{
 use neighsteer_ovn::stand_down::OperatingState;
 use tokio::{
     task::JoinSet,
-    time::{Interval, MissedTickBehavior, interval},
+    time::{Instant, Interval, MissedTickBehavior, interval},
 };
 
 use super::Driver;
@@ -24,6 +24,10 @@ use crate::{
 /// Maps each suspended bridge to the reason for its suspension.
 pub(super) type SuspendedBridges = BTreeMap<Arc<str>, Obstacle>;
 
+/// The steering lease may have ended if the main loop has not run for this long. Steering counts as
+/// suspended for as long again, while the rows arrive that routers have learnt meanwhile.
+const STALL: Duration = Duration::from_secs(3);
+
 /// The timer and southbound heartbeat used to track mirror health.
 #[derive(Debug)]
 pub(super) struct HealthChecks {
@@ -32,6 +36,10 @@ pub(super) struct HealthChecks {
     /// Per-bridge ports that were already outside the group when all databases were last
     /// connected. These must not be mistaken for new routers.
     known_ungrouped_ports: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
+    /// When the main loop last ran, which it does at least at each tick.
+    last_run_at: Instant,
+    /// When the main loop last came back from a [`STALL`].
+    stall_ended_at: Option<Instant>,
 }
 
 pub(super) enum HealthEvent {
@@ -47,7 +55,19 @@ impl HealthChecks {
             ticks,
             heartbeat: JoinSet::new(),
             known_ungrouped_ports: BTreeMap::new(),
+            last_run_at: Instant::now(),
+            stall_ended_at: None,
         }
+    }
+
+    /// Records a run of the main loop, and returns whether a stall has just ended.
+    fn record_run(&mut self) -> bool {
+        let now = Instant::now();
+        if now - self.last_run_at >= STALL {
+            self.stall_ended_at = Some(now);
+        }
+        self.last_run_at = now;
+        self.stall_ended_at.is_some_and(|at| now - at < STALL)
     }
 
     /// Waits for the next tick or heartbeat result. Cancel-safe.
@@ -110,6 +130,12 @@ impl Driver {
             heartbeat.spawn(mirrors.heartbeat());
         }
         let has_changed = self.recompute_suspended_bridges(&self.operating_state.clone());
+        let has_stalled = self.health_checks.record_run();
+        if let Some(mirrors) = &mut self.mirrors {
+            for (bridge, mirror) in mirrors.iter_mut() {
+                mirror.set_suspended(has_stalled || self.suspended.contains_key(bridge));
+            }
+        }
         if has_changed {
             self.reconcile();
         }

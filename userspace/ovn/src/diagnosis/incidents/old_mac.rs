@@ -339,6 +339,10 @@ impl Inspection<'_> {
             return "a MAC of all zeros or all ones is not mirrored: give the host a different MAC"
                 .to_owned();
         }
+        let mirror = self.evidence.mirror;
+        if mirror.is_some_and(|mirror| mirror.is_undecided(address)) {
+            return format!("the routers had different MACs when steering began: {manual_fix}");
+        }
         // The agent corrects rows only from frames that OVN accepts.
         if is_source_stale && !routers_learn_from_requests {
             return manual_fix;
@@ -359,7 +363,8 @@ impl Inspection<'_> {
             }
             AgentMode::Paused => {
                 format!(
-                    "{manual_fix}; after `neighsteer resume` the mirror corrects followers' rows"
+                    "{manual_fix}; after `neighsteer resume` the mirror corrects followers' rows, \
+                     once healing or a frame shows which MAC is right"
                 )
             }
             AgentMode::Observing

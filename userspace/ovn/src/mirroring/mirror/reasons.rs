@@ -59,8 +59,8 @@ pub enum Skip {
     OtherDatapath,
     /// A write to the row is in flight.
     InFlight,
-    /// The write is delayed because OVN may be creating the row, the MAC is flapping, or the row is
-    /// in backoff after being deleted, corrected or rejected.
+    /// The write is delayed because OVN may be creating the row, the MAC is flapping or not
+    /// decided yet, or the row is in backoff after being deleted, corrected or rejected.
     HeldBack,
 }
 

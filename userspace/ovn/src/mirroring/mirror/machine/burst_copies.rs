@@ -104,6 +104,7 @@ impl Mirror {
         });
         let is_request_tracked = self.requests.learning_deadline(key, now.at).is_some();
         self.synced
+            && !self.is_undecided(key.ip)
             && is_new_to_source
             && is_request_tracked
             && self.group.members.exclusion_reason(key.ip, mac).is_none()

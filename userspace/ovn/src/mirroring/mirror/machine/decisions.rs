@@ -25,6 +25,9 @@ impl Mirror {
     pub fn follow(&mut self, ip: IpAddr, decision: Option<Decision>, now: Now) {
         let decision = decision.filter(|decision| self.is_mirrored(ip, decision.follower_mac()));
         let new_mac = decision.map(Decision::follower_mac);
+        if decision.is_some_and(|decision| !decision.is_disputed()) {
+            self.end_undecided(ip);
+        }
         let old_binding = self.effective_binding(ip);
         let old_mac = self.follower_mac(ip).or_else(|| self.row_mac(ip, new_mac));
         let previous = match decision {
@@ -163,7 +166,11 @@ impl Mirror {
 impl View for Mirror {
     fn row_mac(&self, ip: IpAddr, sender: Option<Mac>) -> Option<Mac> {
         if let Some(binding) = self.table.source_binding(ip) {
-            return Some(binding.mac);
+            // The source's MAC has no precedence while the address is undecided, so the table must
+            // not defend that MAC against a stray frame from one that followers have.
+            let is_equal_rival =
+                |mac: &Mac| self.is_undecided(ip) && self.table.macs(ip).contains(mac);
+            return Some(sender.filter(is_equal_rival).unwrap_or(binding.mac));
         }
         self.table
             .non_source_macs(ip)

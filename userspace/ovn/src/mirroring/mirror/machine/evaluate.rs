@@ -44,6 +44,9 @@ pub(super) enum Decision {
 impl Mirror {
     /// Builds the [`NeighbourView`] for a neighbour, or returns the reason it is not mirrored.
     pub(super) fn neighbour_view(&self, ip: IpAddr, now: Now) -> Result<NeighbourView, Skip> {
+        if self.is_undecided(ip) {
+            return Err(Skip::HeldBack);
+        }
         let binding = self.effective_binding(ip);
         let has_source_row = binding.is_some();
         // Without a source row, only the MAC from a frame is known. The rest are placeholders.

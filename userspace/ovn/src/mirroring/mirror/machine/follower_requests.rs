@@ -61,17 +61,19 @@ impl Mirror {
         let key = self.table.slot_of(port).map(|slot| Key { ip, slot });
         key.is_some_and(|key| {
             self.table.source_binding(ip).is_some()
+                && !self.is_undecided(ip)
                 && !self.table.contains(key)
                 && !self.repair_delays.awaits_reinsertion(key)
         })
     }
 
     /// Returns the MAC that both the source and the follower on `port` have for `ip`, if any.
+    /// An undecided address has none, because any reply may decide it.
     pub(crate) fn mac_shared_with_source(&self, port: &str, ip: IpAddr) -> Option<Mac> {
         let slot = self.table.slot_of(port)?;
         let mac = self.table.source_binding(ip)?.mac;
         let row = self.table.follower_row(Key { ip, slot }, mac)?;
-        (row.mac == Some(mac)).then_some(mac)
+        (row.mac == Some(mac) && !self.is_undecided(ip)).then_some(mac)
     }
 
     /// Drains the neighbours whose source binding was added or changed while a follower was

@@ -18,6 +18,7 @@ mod mirror_set;
 mod next_transaction;
 mod refresh_source;
 mod row_events;
+mod undecided;
 mod used_copies;
 
 pub use mirror_set::MirrorSet;
@@ -95,6 +96,10 @@ pub struct Mirror {
     followers_at_row_limit: BTreeSet<Arc<str>>,
     /// The neighbour table's decisions, each with the time at which it was made.
     decisions: BTreeMap<IpAddr, (Decision, Millis)>,
+    /// Addresses whose rows disagreed when steering started or resumed, and are left alone.
+    undecided: BTreeSet<IpAddr>,
+    /// Whether steering is suspended.
+    is_suspended: bool,
     /// Changes of the source's rows buffered for `take_source_events`.
     source_events: Vec<(IpAddr, Event)>,
     flaps: FlapTracker,

@@ -38,6 +38,7 @@ impl Mirror {
         if self.mode.is_some() {
             members.recipients = self.group.members.recipients;
         }
+        let old_source = self.table.source;
         let Some(change) = self.group.replace(members, &mut self.table) else {
             return;
         };
@@ -60,6 +61,11 @@ impl Mirror {
             return;
         }
 
+        if self.table.source == old_source {
+            self.release_agreeing_addresses();
+        } else {
+            self.find_undecided();
+        }
         if change.affects_all_rows {
             self.admit_all(now);
             self.queue_all_neighbours(Cause::Repair, Slot::FIRST);
@@ -129,9 +135,11 @@ impl Mirror {
             }
 
             let has_new_mac = old_source_row.map(|old_row| old_row.mac) != row.mac;
-            if has_new_mac && origin != writer::Origin::OurWrite {
+            let has_learnt = has_new_mac && origin != writer::Origin::OurWrite;
+            if has_learnt {
                 self.record_source_event(row.ip, Event::SourceRow(row.mac));
             }
+            self.update_undecided(row.ip, has_learnt);
             // Correct the source's row if an ARP or NDP frame has established a different MAC.
             let wanted_mac = self.source_mac(row.ip);
             if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
@@ -143,6 +151,7 @@ impl Mirror {
 
         // This is another router's row. Now that it exists, end any backoff or request for it.
         self.burst_copies.remove(&key);
+        self.update_undecided(row.ip, /* has_source_learnt */ false);
         self.repair_delays.record_present(key);
         self.writer.refused.release(&key);
         if let Some(wait_ms) = self.requests.record_row_created(key, now.at) {
@@ -180,6 +189,7 @@ impl Mirror {
         };
         let previous_binding = self.effective_binding(ip);
         self.table.remove(uuid);
+        self.update_undecided(ip, /* has_source_learnt */ false);
         if self.group.source == Some(slot) {
             self.record_source_event(ip, Event::SourceRowDeleted);
             // Follower rows are kept, since they have their own traffic and timestamps.
@@ -189,7 +199,8 @@ impl Mirror {
         }
     }
 
-    /// Marks the snapshot as complete, which lets the mirror start or resume writing.
+    /// Marks the snapshot as complete, which lets the mirror start or resume writing. Rows that
+    /// disagree now are left alone until the source learns another MAC or one is decided.
     pub fn on_synced(&mut self, now: Now) {
         if self.synced {
             return;
@@ -199,13 +210,14 @@ impl Mirror {
         self.ever_synced = true;
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.on_connect(now.at);
+        self.find_undecided();
         self.admit_all(now);
         for ip in self.mirrored_ips() {
             let mac = self.effective_binding(ip).map(|binding| binding.mac);
             let cause = if self.mode.is_some()
                 && self.table.non_source_macs(ip).any(|other| other != mac)
             {
-                // The neighbour moved while we were disconnected, so correct its rows first.
+                // Rows with a wrong MAC come first, if the address is not undecided.
                 Cause::MacChange
             } else if is_first_sync {
                 Cause::Backfill

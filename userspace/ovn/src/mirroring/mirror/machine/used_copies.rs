@@ -132,9 +132,20 @@ impl Mirror {
         let mac = self.table.source_binding(ip)?.mac;
         let pinned = self.decision(ip).filter(|decision| decision.is_pinned());
         let mac = pinned.map_or(mac, Decision::follower_mac);
-        let is_shared =
-            self.has_shared_lookup() && self.group.members.exclusion_reason(ip, mac).is_none();
+        let is_shared = self.has_shared_lookup()
+            && !self.is_undecided(ip)
+            && self.group.members.exclusion_reason(ip, mac).is_none();
         if is_shared { Some(mac) } else { None }
+    }
+
+    /// Returns the addresses for which the lookup must not use the source's row, each with the MAC
+    /// to use instead. With `None`, followers resolve the address themselves.
+    #[doc(hidden)]
+    pub fn lookup_exceptions(&self) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
+        self.kept_macs()
+            .filter(|(ip, _)| !self.is_undecided(*ip))
+            .map(|(ip, mac)| (ip, Some(mac)))
+            .chain(self.undecided_addresses().map(|ip| (ip, None)))
     }
 
     /// Returns the MACs that the followers must keep using, whatever the source's row says. The

@@ -60,6 +60,7 @@ fn run_in(mut world: World, steps: &[Step]) -> World {
     for step in steps {
         world.step(*step);
     }
+    world.decide_undecided_addresses();
     world
 }
 

@@ -21,6 +21,7 @@ use crate::{
         writer::FailureKind,
     },
     model::topology::{AgeThreshold, OnLink},
+    neighbours::{Decision, View},
     ovsdb::Uuid,
 };
 
@@ -203,6 +204,15 @@ impl World {
             None
         };
         self.mirror.set_shared_lookup(reported_pairs, self.now);
+    }
+
+    /// Lets a frame confirm the source's MAC for each address whose rows the mirror has left alone.
+    pub(super) fn decide_undecided_addresses(&mut self) {
+        for ip in self.mirror.undecided_addresses().collect::<Vec<_>>() {
+            let decision = self.mirror.row_mac(ip, None).map(Decision::Use);
+            self.mirror.follow(ip, decision, self.now);
+            self.mirror.follow(ip, None, self.now);
+        }
     }
 
     pub(super) fn advance(&mut self, ms: u64) {

@@ -13,6 +13,7 @@ mod members;
 mod neighbours;
 mod requests;
 mod transactions;
+mod undecided;
 mod used_copies;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
