@@ -105,6 +105,19 @@ pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
     ethernet::outer_vlan(frame, vlan_in_frame) == vlan
 }
 
+/// Whether the frame is a TCP segment without IPv6 extension headers.
+#[doc(hidden)]
+#[inline(always)]
+pub fn is_tcp<F: Frame>(frame: &F) -> bool {
+    // Load two bytes: the verifier of Linux 6.1 cannot follow a one-byte bounds check.
+    let bytes = match ethertype_and_offset(frame) {
+        Some((wire::ETHERTYPE_IPV4, ip_offset)) => frame.load(ip_offset + IPV4_PROTOCOL),
+        Some((wire::ETHERTYPE_IPV6, ip_offset)) => frame.load(ip_offset + wire::IPV6_NEXT_HEADER),
+        _ => None,
+    };
+    matches!(bytes, Some([PROTOCOL_TCP, _]))
+}
+
 /// Returns the source IP address, with IPv4 mapped to `::ffff:a.b.c.d`.
 #[inline(always)]
 pub fn source<F: Frame>(frame: &F) -> Option<[u8; 16]> {

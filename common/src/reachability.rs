@@ -55,6 +55,8 @@ pub(crate) const ACK_TICKS: u32 = 3;
 pub(crate) const FIRST_REPORT_TICKS: u32 = 8;
 /// The minimum interval between reports for the same path.
 const REPORT_INTERVAL_TICKS: u32 = 14;
+/// A packet this long after the last answer begins a new exchange, and may not be repeated soon.
+const PAUSE_TICKS: u32 = 30;
 /// How long a slot must be idle before it can be reused for another path.
 const IDLE_TICKS: u32 = 60;
 
@@ -171,6 +173,25 @@ pub struct PathSlot {
     pub silent_since: u32,
     /// The earliest tick for the next report.
     pub next_report: u32,
+}
+
+impl PathSlot {
+    /// Whether a packet in the tick `now` is the first after a pause, on a path whose last exchange
+    /// was answered. Call this before [`PathSet::note_sent`].
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub const fn ends_pause(&self, now: u32) -> bool {
+        self.silent_since <= self.answered && now >= self.answered.wrapping_add(PAUSE_TICKS)
+    }
+
+    /// Whether repeated packets have had no answer, and not only the first after a pause.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_silent(&self) -> bool {
+        self.silent_since > self.answered
+            && self.sent >= self.silent_since.wrapping_add(FIRST_REPORT_TICKS)
+    }
 }
 
 /// The slots of the paths that share an index in [`PATHS`].
@@ -297,7 +318,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Traffic sent to `remote` via `mac` is unanswered.
+    /// Traffic sent to `remote` via `mac` is unanswered, or has just resumed after a pause.
     pub const UNANSWERED: u64 = 0;
     /// Traffic sent from `local` is unanswered.
     pub const UNANSWERED_SOURCE: u64 = 1;

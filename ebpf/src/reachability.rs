@@ -108,7 +108,8 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
         &scope.ipv6
     };
     // All off-link destinations behind one MAC share a path.
-    if !subnet.contains(remote) {
+    let is_on_link = subnet.contains(remote);
+    if !is_on_link {
         remote = packet.unspecified();
     }
 
@@ -123,13 +124,18 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
     let mut is_new = false;
     if scope.has_neighbours != 0 && (is_sent || role != PacketRole::Refusal) {
         let key = PathKey::new(scope.seed, remote, mac);
-        is_new |= note_path(key, is_sent, role, unanswered(Report::UNANSWERED));
+        // A rare sender must not lose a second packet, so its first is reported. TCP repeats its
+        // packets soon enough, and a next hop in use is probed anyway.
+        let reports_first = || is_on_link && !data::is_tcp(frame);
+        let report = unanswered(Report::UNANSWERED);
+        is_new |= note_path(key, is_sent, role, report, reports_first);
     }
     if !subnet.may_be_egress_ip(local) {
         return Some((is_new, EgressEnd::None));
     }
     let key = PathKey::new(scope.seed, local, bridge_mac);
-    is_new |= note_path(key, is_sent, role, unanswered(Report::UNANSWERED_SOURCE));
+    let report = unanswered(Report::UNANSWERED_SOURCE);
+    is_new |= note_path(key, is_sent, role, report, || false);
     let end = if is_sent {
         EgressEnd::Source
     } else {
@@ -138,10 +144,17 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
     Some((is_new, end))
 }
 
-/// Records a packet on a path, and queues `report` if the path is unanswered. Returns whether the
-/// packet was sent on a path without a slot.
+/// Records a packet on a path, and queues `report` if the path is unanswered. If `reports_first`
+/// agrees, the first packet after a pause is reported too. Returns whether the packet was sent on a
+/// path without a slot.
 #[inline(always)]
-fn note_path(key: PathKey, is_sent: bool, role: PacketRole, report: Report) -> bool {
+fn note_path(
+    key: PathKey,
+    is_sent: bool,
+    role: PacketRole,
+    report: Report,
+    reports_first: impl FnOnce() -> bool,
+) -> bool {
     let Some(set) = PATHS.get_ptr_mut(key.set) else {
         return false;
     };
@@ -153,8 +166,10 @@ fn note_path(key: PathKey, is_sent: bool, role: PacketRole, report: Report) -> b
         set.note_received(key.id, now);
         return false;
     }
-    let is_new = set.find(key.id).is_none();
-    if set.note_sent(key.id, role == PacketRole::Attempt, now) {
+    let slot = set.find(key.id);
+    let is_new = slot.is_none();
+    let ends_pause = slot.is_some_and(|slot| slot.ends_pause(now));
+    if set.note_sent(key.id, role == PacketRole::Attempt, now) || (ends_pause && reports_first()) {
         queue_report(report, Room::Half);
     }
     is_new

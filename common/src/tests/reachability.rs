@@ -26,6 +26,35 @@ fn unanswered_stream_is_reported_about_once_per_second() {
     assert!(reports.eq([108, 122, 136]));
 }
 
+/// Sends in the tick `now`, and returns whether that packet has ended a pause.
+fn send_after_pause(set: &mut PathSet, now: u32) -> bool {
+    let ends_pause = set.find(PATH).is_some_and(|slot| slot.ends_pause(now));
+    send_data(set, PATH, now);
+    ends_pause
+}
+
+#[test]
+fn only_the_first_packet_after_an_answered_exchange_and_a_pause_ends_it() {
+    let mut set = PathSet::default();
+    for now in [100, 110, 120] {
+        assert!(!send_after_pause(&mut set, now));
+        set.note_received(PATH, now);
+    }
+    assert!(send_after_pause(&mut set, 195));
+    for (now, is_silent) in [(195, false), (196, false), (270, true), (1_200, true)] {
+        assert!(!send_after_pause(&mut set, now));
+        assert_eq!(set.find(PATH).unwrap().is_silent(), is_silent);
+    }
+}
+
+#[test]
+fn one_way_traffic_never_ends_a_pause() {
+    let mut set = PathSet::default();
+    for now in [100, 175, 1_100] {
+        assert!(!send_after_pause(&mut set, now));
+    }
+}
+
 #[test]
 fn final_ack_is_not_treated_as_unanswered() {
     let mut set = PathSet::default();

@@ -10,6 +10,7 @@ mod lookups;
 mod no_harm;
 mod ownership;
 mod pitfalls;
+mod rare_senders;
 mod settings;
 mod shared_lookup;
 mod two_macs;

@@ -420,7 +420,8 @@ impl NeighbourTable {
     }
 
     /// Returns the MAC that healing has last checked for `ip`, and when.
-    pub(crate) fn last_check(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
+    #[must_use]
+    pub fn last_check(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
         let check = self.entries.get(&ip)?.last_check?;
         Some((check.mac, check.at))
     }

@@ -191,6 +191,14 @@ impl Evidence {
         Some(slot.map(Traffic::from).unwrap_or_default())
     }
 
+    /// Whether repeated packets on a path have had no answer.
+    pub(super) fn is_silent(&self, (ip, mac): Path) -> bool {
+        self.open_maps
+            .as_ref()
+            .and_then(|(_, paths)| paths.get_ref().slot(ip, mac))
+            .is_some_and(|slot| slot.is_silent())
+    }
+
     /// Returns the summary of an EgressIP's peers, if the program has one.
     pub(super) fn peers(&self, ip: IpAddr) -> Option<Peers> {
         let (_, paths) = self.open_maps.as_ref()?;

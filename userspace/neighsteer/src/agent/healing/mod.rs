@@ -117,7 +117,13 @@ impl Bridge {
         for &report in &reports {
             match report {
                 PathReport::Unanswered(ip, mac) => {
-                    healer.on_unanswered_path((ip, mac), &node_view, now);
+                    // One packet is enough only with steering, where a router may not have resolved
+                    // the MAC itself. If that MAC had a recent check, the packet may be one-way.
+                    let last_check = healer.table().last_check(ip);
+                    let is_unchecked = last_check.is_none_or(|(checked, _)| checked != mac);
+                    if (inputs.is_mirrored && is_unchecked) || self.evidence.is_silent((ip, mac)) {
+                        healer.on_unanswered_path((ip, mac), &node_view, now);
+                    }
                 }
                 PathReport::UnansweredSource(local_ip, neighbour) => {
                     healer.on_unanswered_source(local_ip, neighbour, &node_view, now);
