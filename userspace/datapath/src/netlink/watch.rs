@@ -120,8 +120,13 @@ mod tests {
         let watch = LinkWatch::start().await.unwrap();
         let task = watch.task.abort_handle();
         drop(watch);
-        while !task.is_finished() {
-            tokio::task::yield_now().await;
-        }
+        let finished = async {
+            while !task.is_finished() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), finished)
+            .await
+            .expect("the task should end with its watch");
     }
 }

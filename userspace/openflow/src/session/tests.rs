@@ -118,7 +118,8 @@ async fn send_and_collect_waits_for_last_part_of_matching_reply() {
 async fn silent_bridge_is_probed_then_times_out() {
     let (_directory, mut session, mut bridge) = connect_pair().await;
     tokio::time::pause();
-    let start = Instant::now();
+    // The idle time counts from the handshake, which ran on the real clock.
+    let start = session.last_received;
     let error = session.next_event().await.unwrap_err();
     assert!(matches!(error, SwitchError::Timeout { .. }), "{error:?}");
     assert!(start.elapsed() >= PROBE_INTERVAL + TIMEOUT);
