@@ -26,11 +26,7 @@ impl AddAssign for Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            passed,
-            failed,
-            skipped,
-        } = self;
+        let (passed, failed, skipped) = (self.passed, self.failed, self.skipped);
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
@@ -40,6 +36,8 @@ impl fmt::Display for Counts {
 pub(crate) struct OutputParser {
     /// Running totals.
     pub(crate) counts: Counts,
+    /// The seconds and the name of each test, if libtest runs with `--report-time`.
+    pub(crate) times: Vec<(f64, String)>,
     /// The number of tests in the current binary that passed by skipping themselves.
     self_skipped: usize,
     /// Whether the current test has already been counted as skipped.
@@ -66,6 +64,7 @@ impl OutputParser {
             return Some(line);
         }
         if !self.in_successes {
+            self.times.extend(parse_time(line));
             return Some(line);
         }
 
@@ -105,6 +104,13 @@ impl OutputParser {
     }
 }
 
+/// Parses a result such as `test a_vm_boots ... ok <0.003s>`.
+fn parse_time(line: &str) -> Option<(f64, String)> {
+    let (name, result) = line.strip_prefix("test ")?.split_once(" ... ")?;
+    let (_, seconds) = result.strip_suffix("s>")?.split_once('<')?;
+    Some((seconds.parse().ok()?, name.to_owned()))
+}
+
 /// Prints the final totals and returns the corresponding exit code.
 pub(crate) fn report_totals(sum: Counts) -> ExitCode {
     let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
@@ -126,7 +132,7 @@ mod tests {
     const OUTPUT: &str = "
 running 4 tests
 test a_frame_is_counted ... ok
-test a_vm_boots ... ok
+test a_vm_boots ... ok <61.500s>
 test a_slow_one ... ignored
 test a_flow_is_put_back ... FAILED
 
@@ -155,26 +161,20 @@ failures:
 test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.01s
 ";
 
-    fn parse(output: &str) -> (Vec<&str>, Counts) {
+    fn parse(output: &str) -> (Vec<&str>, OutputParser) {
         let mut parser = OutputParser::default();
         let shown = output
             .lines()
             .filter_map(|line| parser.parse_line(line))
             .collect();
-        (shown, parser.counts)
+        (shown, parser)
     }
 
     #[test]
-    fn skipped_tests_are_not_counted_as_passed() {
-        let (_, counts) = parse(OUTPUT);
-        assert_eq!(
-            counts,
-            Counts {
-                passed: 1,
-                failed: 1,
-                skipped: 2
-            }
-        );
+    fn times_are_read_and_skipped_tests_are_not_counted_as_passed() {
+        let (_, parser) = parse(OUTPUT);
+        assert_eq!(parser.counts.to_string(), "1 passed, 1 failed, 2 skipped");
+        assert_eq!(parser.times, [(61.5, "a_vm_boots".to_owned())]);
     }
 
     #[test]
@@ -187,8 +187,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
 
     #[test]
     fn counts_accumulate_across_binaries() {
-        let (_, counts) = parse(&format!("{OUTPUT}{OUTPUT}"));
-        assert_eq!(counts.skipped, 4);
-        assert_eq!(counts.passed, 2);
+        let (_, parser) = parse(&format!("{OUTPUT}{OUTPUT}"));
+        assert_eq!(parser.counts.to_string(), "2 passed, 2 failed, 4 skipped");
     }
 }

@@ -86,10 +86,7 @@ impl Args {
 /// # Errors
 /// Fails if setup or a build fails. Test failures only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let seed = match args.seed {
-        Some(seed) => seed,
-        None => seed::from_env()?,
-    };
+    let seed = args.seed.map_or_else(seed::from_env, Ok)?;
     println!("property tests use seed {seed}; pass `--seed {seed}` to repeat the same cases");
     let missing_privileges = env::var(MISSING_PRIVILEGES).ok();
     let Selection {
@@ -135,11 +132,9 @@ fn run_tiers(
     tiers: &[Tier],
     seed: u64,
 ) -> anyhow::Result<Vec<TierResult>> {
-    let machines = if tiers.contains(&Tier::Vm) {
-        Some(prepare_machines(workspace, args, seed)?)
-    } else {
-        None
-    };
+    let has_vm = tiers.contains(&Tier::Vm);
+    let machines = has_vm.then(|| prepare_machines(workspace, args, seed));
+    let machines = machines.transpose()?;
     let (last_runs, runs): (Vec<_>, Vec<_>) = plan::plan(&workspace.targets, tiers)
         .into_iter()
         .partition(plan::Invocation::is_timing_sensitive);
@@ -157,21 +152,9 @@ fn run_tiers(
             seed,
             plain_root,
         };
-        let idle_runner = runner.clone();
-        let idle_thread = scope.spawn(move || idle_runner.run_all(&idle_runs));
-
-        let mut results = runner.run_all(&busy_runs)?;
-        results.extend(join(idle_thread)?);
+        let mut results = runner.run_side_by_side([&busy_runs[..], &idle_runs])?;
         results.extend(vm_thread.map(join).transpose()?);
-
-        let mut threads = Vec::new();
-        for run in last_runs {
-            let runner = runner.clone();
-            threads.push(scope.spawn(move || runner.run_all(&[run])));
-        }
-        for thread in threads {
-            results.extend(join(thread)?);
-        }
+        results.extend(runner.run_side_by_side(last_runs.chunks(1))?);
         Ok(results)
     })
 }
@@ -183,11 +166,10 @@ fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Re
     } else {
         &[Kernel::V6_1]
     };
-    let no_binary_filter = &[];
     Machines::prepare(
         workspace,
         kernels,
-        no_binary_filter,
+        /* tests */ &[],
         args.filter.as_deref(),
         seed,
         args.left_out(Tier::Vm),
@@ -201,6 +183,7 @@ fn run_machines(machines: Machines) -> anyhow::Result<TierResult> {
         counts: machines.run()?,
         duration: started.elapsed(),
         panics: Vec::new(),
+        times: Vec::new(),
     })
 }
 

@@ -15,7 +15,6 @@ use crate::{
 const MAX_LAB_CORES: usize = 8;
 
 /// Settings shared by all `cargo test` invocations.
-#[derive(Clone)]
 pub(super) struct Runner<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) args: &'a Args,
@@ -25,9 +24,17 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Executes `runs` sequentially, printing their output.
-    pub(super) fn run_all(&self, runs: &[Invocation]) -> anyhow::Result<Vec<TierResult>> {
-        runs.iter().map(|run| self.run(run)).collect()
+    /// Executes each of `queues` in order on a thread of its own, printing the output.
+    pub(super) fn run_side_by_side<'a>(
+        &self,
+        queues: impl IntoIterator<Item = &'a [Invocation]>,
+    ) -> anyhow::Result<Vec<TierResult>> {
+        let run_all = |runs: &[_]| runs.iter().map(|run| self.run(run)).collect::<Vec<_>>();
+        thread::scope(|scope| {
+            let start = |runs| scope.spawn(move || run_all(runs));
+            let threads: Vec<_> = queues.into_iter().map(start).collect();
+            threads.into_iter().flat_map(super::join).collect()
+        })
     }
 
     fn run(&self, run: &Invocation) -> anyhow::Result<TierResult> {
@@ -64,6 +71,7 @@ impl Runner<'_> {
             counts,
             duration: started.elapsed(),
             panics,
+            times: parser.times,
         })
     }
 
@@ -79,6 +87,10 @@ impl Runner<'_> {
             .env("XTASK_COUNTS_SKIPS", "true")
             .env(seed::VARIABLE, self.seed.to_string());
 
+        // `.cargo/run` unlocks this option, but rustdoc does not run under it.
+        if run.tier != Tier::Doc {
+            cargo.args(["-Zunstable-options", "--report-time"]);
+        }
         if run.tier == Tier::Smoke {
             // An empty filter list would run every test, so add a name that matches nothing.
             cargo.args(["--exact", ""]);

@@ -199,14 +199,14 @@ impl Machine {
         })
     }
 
-    /// Runs the VM until it exits, and prints its output with the VM's name on each line.
+    /// Runs the VM until it exits, and prints its output with its name and run time on each line.
     pub(super) fn run(mut self) -> anyhow::Result<Counts> {
         let name = self.name;
         let started = Instant::now();
         let mut results = GuestOutput::default();
         let status = exec::for_each_line(&mut self.qemu, |line| {
             if let Some(shown) = results.parse_line(line) {
-                println!("{name:>19} │ {shown}");
+                println!("{name:>19} {:>4} s │ {shown}", started.elapsed().as_secs());
             }
         })?;
 

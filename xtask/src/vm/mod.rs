@@ -167,10 +167,7 @@ impl Machines {
     /// Runs all VMs, with as many in parallel as the host's cores and memory allow.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
         let queue = Mutex::new(self.pending.into_iter());
-        let next_machine = || {
-            let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
-            queue.next()
-        };
+        let next_machine = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let drain_queue = || {
             let mut sum = Counts::default();
             while let Some(machine) = next_machine() {
@@ -178,8 +175,8 @@ impl Machines {
             }
             anyhow::Ok(sum)
         };
-        let mut sum = Counts::default();
         thread::scope(|scope| {
+            let mut sum = Counts::default();
             let workers: Vec<_> = (0..max_parallel())
                 .map(|_| scope.spawn(drain_queue))
                 .collect();
