@@ -18,8 +18,10 @@ fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
     assert!(!attached.replaced && !attached.counters_kept);
     assert_eq!(attached.mode, tc_mode());
 
+    let pins = datapath::pins::Pins::new(&pair.bpffs(), UPLINK);
+    assert_eq!(pins.directory(), pair.pins());
     for pin in pin_names(attached.mode) {
-        assert!(pair.pins().join(pin).exists(), "{pin}");
+        assert!(pins.map(pin).exists(), "{pin}");
     }
     assert_eq!(entry_count(&pair.pins()), pin_names(attached.mode).len());
 

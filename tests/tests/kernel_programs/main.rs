@@ -11,6 +11,7 @@ mod frames;
 mod lifecycle;
 mod links;
 mod mac_changes;
+mod many_cpus;
 mod other_versions;
 mod paths;
 mod plain_tools;

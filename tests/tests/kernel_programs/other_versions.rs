@@ -15,11 +15,9 @@ use crate::{errors::assert_nothing_attached, veth::*};
 /// neighbour and event maps.
 fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
     let version_dir = pair.bpffs().join("neighsteer").join(version);
-    fs::rename(pair.version_dir(), &version_dir).unwrap();
-    // The dot in the interface name is escaped, because bpffs forbids it.
-    let pins = version_dir.join("uplink%2e5");
+    let pins = pins::Pins::new(&pair.bpffs(), UPLINK);
     if ["v1", "v2"].contains(&version) {
-        fs::remove_file(pins.join("checks")).unwrap();
+        fs::remove_file(pins.map("checks")).unwrap();
     }
     if ["v1", "v2", "v3", "v4"].contains(&version) {
         for map in [
@@ -31,10 +29,12 @@ fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
             "silent",
             "events",
         ] {
-            fs::remove_file(pins.join(map)).unwrap();
+            fs::remove_file(pins.map(map)).unwrap();
         }
     }
-    pins
+    fs::rename(pair.version_dir(), &version_dir).unwrap();
+    // The dot in the interface name is escaped, because bpffs forbids it.
+    version_dir.join("uplink%2e5")
 }
 
 #[test]

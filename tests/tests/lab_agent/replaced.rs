@@ -3,6 +3,7 @@
 
 use std::{fs, net::Ipv4Addr, time::Duration};
 
+use neighsteer::datapath::pins::Pins;
 use neighsteer_common::abi;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
@@ -22,10 +23,11 @@ const QUIET: Duration = Duration::from_millis(500);
 fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
     let versions = rig.bpffs().join("neighsteer");
     let other = versions.join(version);
-    fs::rename(versions.join(format!("v{}", abi::VERSION)), &other).unwrap();
+    let pins = Pins::new(rig.bpffs(), &rig.lab.uplink());
     for map in missing_maps {
-        fs::remove_file(other.join(rig.lab.uplink()).join(map)).unwrap();
+        fs::remove_file(pins.map(map)).unwrap();
     }
+    fs::rename(versions.join(format!("v{}", abi::VERSION)), other).unwrap();
 }
 
 #[test]

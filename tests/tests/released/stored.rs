@@ -118,11 +118,15 @@ fn layout(pin: &Path) -> Option<String> {
     let kind = map.map_type().unwrap();
     let key_size = map.key_size();
     let value_size = map.value_size();
-    Some(format!(
-        "{} {kind:?} {key_size} {value_size} {}",
-        file_name(pin),
-        map.max_entries()
-    ))
+    // A machine with many CPUs enlarges the LRU maps, which `kernel_programs` tests.
+    let entries = map.max_entries() as usize;
+    let (name, entries) = match file_name(pin) {
+        "neighbours-large" => ("neighbours", abi::NEIGHBOURS_MAX_ENTRIES),
+        "requests-large" => ("requests", abi::REQUESTS_MAX_ENTRIES),
+        "last_macs" => ("last_macs", entries.min(abi::NEIGHBOURS_MAX_ENTRIES)),
+        name => (name, entries),
+    };
+    Some(format!("{name} {kind:?} {key_size} {value_size} {entries}"))
 }
 
 #[test]

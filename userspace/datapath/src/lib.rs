@@ -20,6 +20,9 @@
 //! | `program` | The attached program |
 //! | `link` | The TCX or XDP link. The program stays attached while this file exists |
 //!
+//! On a server with many CPUs, `neighbours` and `requests` are larger, and their names end with
+//! `-large`.
+//!
 //! The members of a bond share the maps from `mac_changes` to `sent_frames`.
 //!
 //! Apart from those maps, attaching takes over pins from older and newer ABI versions. The existing
@@ -45,6 +48,7 @@ mod links;
 pub mod load;
 #[cfg(feature = "log")]
 pub mod log;
+mod lru;
 mod mac_changes;
 pub mod neighbor_socket;
 pub mod netlink;

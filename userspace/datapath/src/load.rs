@@ -31,7 +31,7 @@ pub use super::requirements::check_preconditions;
 use super::{
     error::{DatapathError, MapShape, cannot, errno_of},
     hook::Hook,
-    refusal,
+    lru, refusal,
 };
 
 /// The eBPF object file that is embedded in this binary.
@@ -126,7 +126,12 @@ pub(crate) fn load(
     check_abi(object)?;
     let mut loader = loader(settings);
     let is_uplink = settings.policy_set != 0;
-    if !is_uplink {
+    if is_uplink {
+        // A reused map keeps its size. Other ports have few senders, and a bridge can have 16.
+        for (name, entries) in lru::sizes() {
+            loader.map_max_entries(name, entries);
+        }
+    } else {
         // Only uplinks report MACs and paths, so shrink these maps to avoid wasting 3 MiB per VM
         // port. aya rounds ring buffers up to one page.
         for name in [
@@ -203,9 +208,17 @@ fn check_pinned_shape(
     pin: &Path,
 ) -> Result<(), DatapathError> {
     let pinned = shape_of_pin(pin).map_err(cannot(format!("use the map {}", pin.display())))?;
+    let is_enlarged = lru::is_enlarged_size(name, pinned.max_entries);
+    let matches = |wanted: &MapShape| {
+        let mut wanted = *wanted;
+        if is_enlarged {
+            wanted.max_entries = pinned.max_entries;
+        }
+        wanted == pinned
+    };
     match shapes.get(name) {
         None => Err(DatapathError::Missing { name }),
-        Some(wanted) if *wanted == pinned => Ok(()),
+        Some(wanted) if matches(wanted) => Ok(()),
         // Despite its name, this variant is used for every map.
         Some(wanted) => Err(DatapathError::CountersShape {
             path: pin.to_owned(),

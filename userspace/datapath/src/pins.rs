@@ -57,10 +57,25 @@ impl Pins {
         &self.directory
     }
 
-    /// Returns the pin path for a map. The file name is `name` in lower case.
+    /// Returns the pin path for a map. The file name is `name` in lower case, followed by `-large`
+    /// if only that pin exists.
     #[must_use]
     pub fn map(&self, name: &str) -> PathBuf {
-        self.directory.join(name.to_ascii_lowercase())
+        let usual = self.directory.join(name.to_ascii_lowercase());
+        // Both exist after a rollback, and the older release's program counts in the usual one.
+        let enlarged = self.enlarged_map(name);
+        if !usual.exists() && enlarged.exists() {
+            enlarged
+        } else {
+            usual
+        }
+    }
+
+    /// The pin path for a reusable map that was enlarged for the machine's CPUs. Releases up to
+    /// 0.7.0 would refuse to attach if they found such a map under its usual name.
+    pub(crate) fn enlarged_map(&self, name: &str) -> PathBuf {
+        let name = name.to_ascii_lowercase();
+        self.directory.join(format!("{name}-large"))
     }
 
     /// The names and pin paths of the maps that the next attachment reuses, except

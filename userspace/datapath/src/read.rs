@@ -1,6 +1,7 @@
 //! Reads counters, neighbour statistics and attachment state from the objects pinned in bpffs.
 
 use std::{
+    cmp::Reverse,
     net::{IpAddr, Ipv6Addr},
     path::Path,
     time::Duration,
@@ -8,7 +9,7 @@ use std::{
 
 use aya::{
     Pod,
-    maps::{Array, HashMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
+    maps::{Array, HashMap, IterableMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
     programs::{TcAttachType, links::LinkType},
 };
 use neighsteer_common::{
@@ -202,23 +203,24 @@ impl Sender {
     }
 }
 
-/// Lists the senders of valid ARP and NDP frames on an interface, in arbitrary order. The map keeps
-/// the [`abi::NEIGHBOURS_MAX_ENTRIES`] most recently seen, and an eviction during the read can
+/// Lists the senders of valid ARP and NDP frames on an interface, in arbitrary order. These are at
+/// most the [`abi::NEIGHBOURS_MAX_ENTRIES`] most recently seen, and an eviction during the read can
 /// cause duplicates.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
 pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathError> {
-    let map: HashMap<_, NeighbourKey, NeighbourCounts> =
-        open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
+    let entries: Vec<(NeighbourKey, _)> = read_most_recent(
+        interface,
+        bpffs,
+        abi::NEIGHBOURS,
+        abi::NEIGHBOURS_MAX_ENTRIES,
+        |counts: &NeighbourCounts| counts.last_seen_ns,
+    )?;
     // The map outlives an interface that is recreated under the same name.
     let index = if_nametoindex(interface).unwrap_or_default();
-    // If an entry is evicted during the read, the kernel restarts the iteration. `take` bounds
-    // that.
-    let entries = map
-        .iter()
-        .take(2 * abi::NEIGHBOURS_MAX_ENTRIES)
-        .flatten()
+    let entries = entries
+        .into_iter()
         .filter(|(key, _)| key.interface_index == index);
     let senders = entries.filter_map(|(key, counts)| {
         Some(Sender {
@@ -257,14 +259,17 @@ pub struct SentRequests {
 /// # Errors
 /// If nothing is attached, the attached program predates this map, or the map cannot be read.
 pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>, DatapathError> {
-    let map: HashMap<_, RequestKey, RequestCounts> =
-        open(interface, bpffs, abi::REQUESTS, TryFrom::try_from)?;
+    let entries: Vec<(RequestKey, _)> = read_most_recent(
+        interface,
+        bpffs,
+        abi::REQUESTS,
+        abi::REQUESTS_MAX_ENTRIES,
+        |counts: &RequestCounts| counts.last_seen_ns,
+    )?;
     let index = if_nametoindex(interface).unwrap_or_default();
-    // Bound the iteration and filter by index for the same reasons as in `senders`.
-    let entries = map
-        .iter()
-        .take(2 * abi::REQUESTS_MAX_ENTRIES)
-        .flatten()
+    // Filter by index for the same reason as in `senders`.
+    let entries = entries
+        .into_iter()
         .filter(|(key, _)| key.interface_index == index);
     let requested = entries.map(|(key, counts)| SentRequests {
         vlan: key.vlan,
@@ -343,6 +348,29 @@ pub fn macs_that_replied(
         })
     };
     Ok(macs.iter().copied().filter(has_replied).collect())
+}
+
+/// Reads the `limit` most recently seen entries of a pinned LRU map. The limit keeps the callers'
+/// work the same on a server with many CPUs, whose maps are larger.
+fn read_most_recent<K: Pod, V: Pod>(
+    interface: &str,
+    bpffs: &Path,
+    name: &'static str,
+    limit: usize,
+    last_seen_ns: impl Fn(&V) -> u64,
+) -> Result<Vec<(K, V)>, DatapathError> {
+    let map: HashMap<_, K, V> = open(interface, bpffs, name, TryFrom::try_from)?;
+    let size = IterableMap::map(&map)
+        .info()
+        .map_or(limit, |info| info.max_entries() as usize);
+    // If an entry is evicted during the read, the kernel restarts the iteration. `take` bounds
+    // that.
+    let mut entries: Vec<_> = map.iter().take(2 * size).flatten().collect();
+    if size > limit && entries.len() > limit {
+        entries.select_nth_unstable_by_key(limit, |(_, value)| Reverse(last_seen_ns(value)));
+        entries.truncate(limit);
+    }
+    Ok(entries)
 }
 
 /// Reads all entries from a pinned per-CPU hash map.

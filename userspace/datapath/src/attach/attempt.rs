@@ -32,8 +32,8 @@ pub(super) struct PendingAttachment<'a> {
     pub(super) other_version_pins: Vec<Pins>,
     /// The new program's maps and their pin paths.
     pub(super) maps: Vec<(Map, PathBuf)>,
-    /// Maps that replace the existing pin at their path once the program is attached. `None` if the
-    /// object lacks the map.
+    /// Maps that replace the existing pin at their path once the program is attached. `None` only
+    /// removes the pin.
     pub(super) replacement_maps: Vec<(Option<Map>, PathBuf)>,
     /// Pins that are removed unless the attachment is committed.
     pub(super) new_pins: Vec<PathBuf>,

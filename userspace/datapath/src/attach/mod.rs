@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{
     bpffs,
     error::{DatapathError, cannot_list},
-    load, mac_changes, other_versions,
+    load, lru, mac_changes, other_versions,
     pins::Pins,
     renamed,
 };
@@ -140,9 +140,19 @@ fn load_and_attach(
     );
     let mut ebpf = load::load(object, &settings, &reused_maps)?;
     let mut maps = Vec::new();
+    let mut replacement_maps: Vec<_> = mac_changes::MAPS
+        .into_iter()
+        .map(|name| (ebpf.take_map(name), pins.map(name)))
+        .collect();
     for (name, pin) in pins.maps() {
+        let enlarged_pin = pins.enlarged_map(name);
         match ebpf.take_map(name) {
-            Some(map) => maps.push((map, pin)),
+            Some(map) if lru::is_enlarged(name, &map) => maps.push((map, enlarged_pin)),
+            Some(map) => {
+                maps.push((map, pin));
+                // Free the enlarged map that a rollback has left unused.
+                replacement_maps.push((None, enlarged_pin));
+            }
             None if Pins::is_optional(name) => {}
             None => return Err(DatapathError::Missing { name }),
         }
@@ -157,10 +167,7 @@ fn load_and_attach(
         pins: &pins,
         other_version_pins,
         maps,
-        replacement_maps: mac_changes::MAPS
-            .into_iter()
-            .map(|name| (ebpf.take_map(name), pins.map(name)))
-            .collect(),
+        replacement_maps,
         new_pins: Vec::new(),
     };
     let (mode, program_id) = match options.hook {
