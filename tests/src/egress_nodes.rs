@@ -99,6 +99,14 @@ impl EgressNode {
         }
     }
 
+    /// Adds the Node object of `other` to this node's API server.
+    pub fn add_node_object(&self, other: &Self) {
+        let Addresses { mac, ipv4, ipv6 } = other.addresses;
+        let chassis = other.rig.lab.chassis();
+        self.server
+            .put(NODES, node_manifest(&other.name, &chassis, mac, ipv4, ipv6));
+    }
+
     /// Returns the query string of each request for EgressIPs so far.
     pub fn lookups(&self) -> Vec<String> {
         let requests = self.server.recorded_requests().into_iter();
@@ -224,7 +232,19 @@ impl Segment {
         Instant::now()
     }
 
-    /// Makes the switch answer ARP and NDP for `set` with [`OTHER_MAC`].
+    /// Makes the switch a proxy for the IPv4 addresses of `set`, with [`OTHER_MAC`].
+    pub fn proxy_arp_for(&self, set: EgressIps) {
+        self.switch
+            .sysctl("net/ipv4/conf/all/forwarding", "1")
+            .unwrap();
+        let mut commands = "link add inner up type bridge\n".to_owned();
+        for ip in set.all().filter(IpAddr::is_ipv4) {
+            commands += &format!("route add {ip} dev inner\nneigh add proxy {ip} dev switch\n");
+        }
+        self.switch.ip(&commands).unwrap();
+    }
+
+    /// Gives the switch the addresses of `set`, so that it answers for them with [`OTHER_MAC`].
     pub fn answer_for(&self, set: EgressIps) {
         let command = |ip: IpAddr| {
             let suffix = if ip.is_ipv4() { "16" } else { "64 nodad" };

@@ -4,11 +4,11 @@
 use std::time::Instant;
 
 use neighsteer_tests::{
-    apiserver::{EGRESS_IPS, Fault, Verb},
+    apiserver::{EGRESS_IPS, Fault, NODES, Verb},
     egress_nodes::{EgressNode, GatewayMac, Segment},
-    exit_code::EXIT_OK,
-    healing::{assert_recovered, status},
-    lab::{BRIDGE, DropFlowWriter, EGRESS_NETWORKS, EgressIps, Network},
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    healing::{OTHER_MAC, assert_recovered, status},
+    lab::{BRIDGE, DropFlowWriter, EGRESS_NETWORKS, EgressIps, Network, node_manifest},
     rig::{TIMEOUT, eventually},
     stale_macs::Kind,
 };
@@ -68,6 +68,8 @@ enum Move {
 fn former_node_never_announces_and_no_node_blames_the_gateway() {
     let [mut former, mut holder] = [1, 2].map(EgressNode::start);
     let segment = Segment::connect(&[&former, &holder], GatewayMac::Own);
+    former.add_node_object(&holder);
+    holder.add_node_object(&former);
     let _agents = [former.agent("--steer"), holder.agent("--heal")];
     let holder_streams = holder.streams(&segment, Kind::Queries);
     // Once both nodes have resolved the gateway, it misses the announcements of ovn-controller.
@@ -132,6 +134,12 @@ fn former_node_never_announces_and_no_node_blames_the_gateway() {
 fn cluster_decides_behind_a_switch_that_suppresses_announcements() {
     let mut node = EgressNode::start(1);
     let segment = Segment::connect(&[&node], GatewayMac::Own);
+    let (ipv4, ipv6) = (
+        "172.18.0.12".parse().unwrap(),
+        "fd00:18::12".parse().unwrap(),
+    );
+    let former = node_manifest("away", "chassis-away", OTHER_MAC, ipv4, ipv6);
+    node.server.put(NODES, former);
     let _agent = node.agent("--steer");
     let streams = node.streams(&segment, Kind::Queries);
     segment.suppress_announcements();
@@ -151,6 +159,45 @@ fn cluster_decides_behind_a_switch_that_suppresses_announcements() {
     segment.misdirect(arrived.all());
     node.configure(Some(arrived));
     assert_recovered(&node.rig, &streams, Instant::now());
+}
+
+#[test]
+fn server_keeps_an_address_that_is_assigned_to_the_node_and_a_proxy_does_not() {
+    for mode in ["--heal", "--steer"] {
+        let mut node = EgressNode::start(1);
+        let segment = Segment::connect(&[&node], GatewayMac::Own);
+        let _agent = node.agent(mode);
+        let streams = node.streams(&segment, Kind::Queries);
+        segment.suppress_announcements();
+
+        // The server sends nothing but replies.
+        let taken = EgressIps(1);
+        node.assign(taken, &node.name);
+        segment.answer_for(taken);
+        segment.misdirect(taken.all());
+        node.configure(Some(taken));
+        wait_for_incidents(&node, taken, &format!("is assigned to it, but {OTHER_MAC}"));
+        wait_for_silent(&node, taken, |silent| {
+            silent["other_mac"] == OTHER_MAC.to_string()
+        });
+        for ip in taken.all() {
+            let output = node.rig.run(&["why", "default", &ip.to_string()]);
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(
+                text.contains(&format!("{OTHER_MAC} answers for it too")),
+                "{text}"
+            );
+            assert_eq!(output.status.code(), Some(EXIT_FAULT));
+        }
+        assert_eq!(status(&node.rig)["announcements"], 0);
+
+        let proxied = EgressIps(2);
+        node.assign(proxied, &node.name);
+        segment.proxy_arp_for(proxied);
+        segment.misdirect(proxied.all());
+        node.configure(Some(proxied));
+        assert_recovered(&node.rig, &streams, Instant::now());
+    }
 }
 
 #[test]

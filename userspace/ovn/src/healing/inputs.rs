@@ -52,6 +52,8 @@ pub trait Node: View {
     fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
     /// Whether this node answers ARP requests or NS for an address other than its node address.
     fn is_egress_ip(&self, ip: IpAddr) -> bool;
+    /// Whether a node has `mac`, according to its Node or `UplinkState` object.
+    fn is_node_mac(&self, mac: Mac) -> bool;
     /// Returns what the eBPF program knows of the peers of the EgressIP `ip`.
     fn peers(&self, ip: IpAddr) -> Option<Peers>;
     /// Returns what the cluster says about `ip`, or `None` until EgressIPs that were requested at

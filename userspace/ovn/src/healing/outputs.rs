@@ -1,7 +1,11 @@
 //! Outputs of the healer: the ARP and NDP frames it sends, and the repairs it reports to the rest
 //! of the agent.
 
-use std::{collections::BTreeSet, fmt, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +43,9 @@ pub enum Frame {
     Request(IpAddr),
     /// An ARP request or NS for a local EgressIP, sent to all hosts.
     OwnerRequest(IpAddr),
+    /// An ARP probe (RFC 5227) or NS for a local EgressIP, unicast to another host that has replied
+    /// for it. The ARP probe has no sender address, so a Linux proxy does not reply.
+    OwnerProbe(IpAddr, Mac),
     /// A gratuitous ARP request or unsolicited NA for a local EgressIP.
     Announcement(IpAddr),
     /// A gratuitous ARP reply for a local EgressIP.
@@ -77,6 +84,13 @@ impl Frame {
             }
             Self::Request(ip) => (from_source_router, NeighbourMessage::request(group, ip)?),
             Self::OwnerRequest(ip) => (uplink, NeighbourMessage::request(group, ip)?),
+            Self::OwnerProbe(ip, mac) => {
+                let mut probe = NeighbourMessage::request(group, ip)?;
+                if ip.is_ipv4() {
+                    probe.ip = Ipv4Addr::UNSPECIFIED.into();
+                }
+                return Some((uplink, probe.to_frame_for(mac)?));
+            }
             Self::Announcement(ip) => (uplink, announcement(group, ip, group.bridge_mac)),
             Self::GratuitousReply(ip) => {
                 let reply = NeighbourMessage {

@@ -56,7 +56,7 @@ impl Status {
     pub(super) fn count_frames(&mut self, frames: &[Frame]) {
         for frame in frames {
             match frame {
-                Frame::Probe(..) | Frame::ProbeFrom(..) => self.probes += 1,
+                Frame::Probe(..) | Frame::OwnerProbe(..) | Frame::ProbeFrom(..) => self.probes += 1,
                 Frame::Request(_) | Frame::OwnerRequest(_) => self.requests += 1,
                 Frame::Announcement(_) | Frame::GratuitousReply(_) => self.announcements += 1,
                 Frame::ReplyToRouter(..)

@@ -14,7 +14,10 @@ use neighsteer_ovn::{
 
 use super::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership};
 use crate::{
-    agent::monitor::{AgentView, NeighbourMonitor},
+    agent::{
+        bindings::node_ips::NodeBindings,
+        monitor::{AgentView, NeighbourMonitor},
+    },
     diagnosis::incidents::Bindings,
     ids::{Mac, OfPort},
     mirror::Mirror,
@@ -215,6 +218,16 @@ impl Node for NodeView<'_> {
         self.inputs.has_northbound
             && !self.group.node_addresses.contains(&ip)
             && (host_addresses.any(|address| address == ip) || self.has_snat_rule(ip))
+    }
+
+    fn is_node_mac(&self, mac: Mac) -> bool {
+        let Some(inventory) = self.inputs.agent.nodes.and_then(NodeBindings::inventory) else {
+            return false;
+        };
+        let mut gateways = inventory.nodes.values().map(|node| &node.gateway);
+        let mut uplinks = inventory.uplinks.values().map(|state| &state.mac);
+        gateways.any(|gateway| gateway.as_ref().is_ok_and(|gateway| gateway.mac == mac))
+            || uplinks.any(|uplink| uplink.as_ref().is_ok_and(|uplink| *uplink == mac))
     }
 
     fn peers(&self, ip: IpAddr) -> Option<Peers> {

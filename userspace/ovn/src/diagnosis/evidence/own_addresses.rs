@@ -195,6 +195,11 @@ impl OwnAddresses {
         self.macs.contains_key(&mac)
     }
 
+    /// Whether another node has this MAC.
+    pub(crate) fn is_node_mac(&self, mac: Mac) -> bool {
+        self.node_objects.others.iter().any(|node| node.mac == mac)
+    }
+
     /// Finds a claim made by a foreign MAC in the last 10 s. `mac` is the routers' MAC.
     fn recent_rival_claim<'a>(
         &self,

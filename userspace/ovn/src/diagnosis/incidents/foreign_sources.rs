@@ -76,15 +76,28 @@ impl Inspection<'_> {
         } else {
             format!("connections that leave this node from {address} get no answer")
         };
-        let diagnosis = Diagnosis {
-            what: format!("this node sends from {address}, which {holder}"),
-            effect,
-            advice: format!(
+        let server = source.other_mac.filter(|mac| {
+            source.assignment == Assignment::ThisNode && !self.own_addresses().is_node_mac(*mac)
+        });
+        let advice = if let Some(mac) = server {
+            format!(
+                "look up {mac} in the switch. If that host should keep {address}, give the EgressIP \
+                 another address. Otherwise remove the address from the host, and announce it from \
+                 this node ({})",
+                advice::announce_command(address)
+            )
+        } else {
+            format!(
                 "`kubectl get egressips` shows which node should have an EgressIP; on any other \
                  node that uses it, check that ovnkube-node runs and reaches the API server. \
                  Remove a VIP from all hosts but one. Then announce the address from its owner ({})",
                 advice::announce_command(address)
-            ),
+            )
+        };
+        let diagnosis = Diagnosis {
+            what: format!("this node sends from {address}, which {holder}"),
+            effect,
+            advice,
             ..self.new_diagnosis(Cause::NodeAddressTaken, address)
         };
         diagnosis.with_figures(Figures {

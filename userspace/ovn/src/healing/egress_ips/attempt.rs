@@ -1,14 +1,15 @@
-//! One attempt to repair a silent address. The cluster decides whose address it is. Where the
-//! cluster cannot, requests on the wire look for another host that has it.
+//! One attempt to repair a silent address. The cluster decides which node may announce it, and
+//! requests on the wire look for another host that has it.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
 //! | STALE | packets from the address go unanswered, and its backoff is over | DELAY |
 //! | DELAY | a second has passed, and the packets' next hop has just answered | LOOKUP |
-//! | LOOKUP | the address is assigned to this node | READY |
 //! | LOOKUP | the address is assigned to another node or to none, or healing is off | STALE |
-//! | LOOKUP | the cluster does not know the address, or does not answer | PROBE |
-//! | PROBE | the requests time out | READY, or STALE if the cluster has not answered |
+//! | LOOKUP | the address is assigned to this node, or the cluster has not decided | PROBE |
+//! | PROBE | the address is assigned to this node, and a [server](super::server) may have replied | CONFIRM |
+//! | CONFIRM | that host replies to two probes | STALE |
+//! | PROBE, CONFIRM | the requests time out | READY, or STALE if the cluster has not answered |
 //! | READY | ovnkube drops its announcements | BLOCKED, and afterwards DELAY |
 //! | READY | ovnkube does not | ANNOUNCE |
 //! | ANNOUNCE | the cluster has not decided, and another host's claim is recent | CLAIMED, and afterwards DELAY |
@@ -60,6 +61,12 @@ pub(super) enum State {
     /// Waits for EgressIPs that were requested at this time or later.
     Lookup(Millis),
     Probe,
+    /// Probes a MAC that has replied for an address that is assigned to this node.
+    Confirm {
+        mac: Mac,
+        awaits_reply: bool,
+        replies: u8,
+    },
     /// Waits for the end of a claim by a host that has not replied.
     Claimed,
     /// Waits for flows that were read at `since` or later.
@@ -134,7 +141,7 @@ impl Entry {
         }
         match self.state {
             State::Stale => context.output.repairs.extend(self.silence.repair.take()),
-            State::Probe | State::Verify => {}
+            State::Probe | State::Confirm { .. } | State::Verify => {}
             State::Blocked(since) => self.poll_at = Some(since.max(now.after(POLL_MS))),
             _ => self.poll_at = Some(now.after(POLL_MS)),
         }
@@ -145,7 +152,7 @@ impl Entry {
         let blocked = State::Blocked(now.after(DROP_FLOW_INTERVAL_MS));
         let last_flow_read_at = ago(now, DROP_FLOW_INTERVAL_MS);
         match self.state {
-            State::Stale | State::Probe | State::Verify => self.state,
+            State::Stale | State::Probe | State::Confirm { .. } | State::Verify => self.state,
             State::Announce { .. } => match context.drops_announcements(last_flow_read_at) {
                 Some(true) => blocked,
                 _ => self.state,
@@ -196,6 +203,11 @@ impl Entry {
         };
         let is_undecided = matches!(assignment, Assignment::Unknown | Assignment::NoAnswer);
         let is_refused = !matches!(assignment, Assignment::Unknown | Assignment::ThisNode);
+        // A host that replied before the cluster's decision may be the former node.
+        if assignment == Assignment::ThisNode && !self.is_assigned_here() {
+            self.silence.other_mac = None;
+            self.conflict = None;
+        }
         self.silence.assignment = assignment;
         // Unanswered requests prove nothing unless the uplink works.
         let needs_requests = is_undecided && context.may_send;
@@ -209,18 +221,11 @@ impl Entry {
         } else {
             self.count_attempt(context.now);
         }
-        if self.is_assigned_here() {
-            self.silence.other_mac = None;
-            self.conflict = None;
-        }
         if can_request {
             self.start_requests(RETRANSMIT_MS, context);
             State::Probe
         } else if context.may_send && self.is_assigned_here() {
-            State::Ready {
-                since: context.now,
-                rounds_sent: 0,
-            }
+            self.start_search(context)
         } else {
             State::Stale
         }
@@ -269,14 +274,18 @@ impl Entry {
         frames
     }
 
-    fn start_round(&self, round: u8, context: &mut Context<'_, impl Node>) -> State {
-        let target = (self.ip, context.node.group().bridge_mac);
-        // One-way traffic causes ever more rounds, which must not delay another address's first.
-        let class = if round == 1 && self.silence.attempts <= 1 {
+    /// One-way traffic causes ever more rounds, which must not delay another address's first.
+    pub(super) const fn round_class(&self, round: u8) -> Class {
+        if round == 1 && self.silence.attempts <= 1 {
             Class::Interrupted
         } else {
             Class::Routine
-        };
+        }
+    }
+
+    fn start_round(&self, round: u8, context: &mut Context<'_, impl Node>) -> State {
+        let target = (self.ip, context.node.group().bridge_mac);
+        let class = self.round_class(round);
         context.prober.stop(target);
         context.prober.start(Probe {
             rank: Rank::Started(self.silence.since),
@@ -302,6 +311,7 @@ impl Entry {
     pub(super) fn target_mac(&self, node: &impl Node) -> Option<Mac> {
         match self.state {
             State::Probe | State::Verify => Some(Mac::BROADCAST),
+            State::Confirm { mac, .. } => Some(mac),
             State::Announce { .. } => Some(node.group().bridge_mac),
             _ => None,
         }
@@ -314,6 +324,13 @@ impl Entry {
         if !node.is_egress_ip(self.ip) || !(has_announced || self.is_silent(node, now)) {
             self.state = State::Stale;
             return None;
+        }
+        if let State::Confirm {
+            mac, awaits_reply, ..
+        } = &mut self.state
+        {
+            *awaits_reply = true;
+            return Some(Frame::OwnerProbe(self.ip, *mac));
         }
         let State::Announce { round, frames_sent } = self.state else {
             return Some(Frame::OwnerRequest(self.ip));
@@ -353,8 +370,15 @@ impl Entry {
     pub(super) fn on_timeout(&mut self, context: &mut Context<'_, impl Node>) {
         let now = context.now;
         self.poll_at = Some(now);
+        if self.is_assigned_here()
+            && matches!(self.state, State::Probe | State::Confirm { .. })
+            && let Some(state) = self.confirm_replier(context)
+        {
+            self.state = state;
+            return;
+        }
         self.state = match self.state {
-            State::Probe => {
+            State::Probe | State::Confirm { .. } => {
                 // A host that replied in the last attempt may only be briefly offline, so it must
                 // miss two attempts before we announce.
                 let had_other_host = self.silence.other_mac.take().is_some();
@@ -377,18 +401,20 @@ impl Entry {
         };
     }
 
-    /// Whether a frame from another host ends the attempt. If the cluster has decided, such a frame
-    /// comes from the former node, or from a switch on its behalf.
-    pub(super) fn awaits_other_host(&self) -> bool {
-        let has_asked = matches!(
+    /// Whether the attempt has asked for other hosts that have the address.
+    pub(super) const fn awaits_other_host(&self) -> bool {
+        matches!(
             self.state,
-            State::Probe | State::Ready { .. } | State::Announce { .. } | State::Verify
-        );
-        has_asked && !self.is_assigned_here()
+            State::Probe
+                | State::Confirm { .. }
+                | State::Ready { .. }
+                | State::Announce { .. }
+                | State::Verify
+        )
     }
 
     pub(super) fn on_other_host(&mut self, mac: Mac, now: Millis) {
-        if !self.awaits_other_host() {
+        if !self.awaits_other_host() || (self.is_assigned_here() && !self.note_replier(mac)) {
             return;
         }
         self.state = State::Stale;
@@ -404,7 +430,9 @@ impl Entry {
     pub(super) fn is_under_repair(&self, since: Millis) -> bool {
         let is_running = match self.state {
             State::Lookup(started_at) => started_at > since,
-            State::Probe | State::Ready { .. } | State::Announce { .. } => true,
+            State::Probe | State::Confirm { .. } | State::Ready { .. } | State::Announce { .. } => {
+                true
+            }
             _ => false,
         };
         // The next attempt after a refusal comes soon, and may find the address's holder.
@@ -418,10 +446,13 @@ impl Entry {
 
     /// Whether the address has just been looked up, and waits for its first announcement.
     pub(super) fn is_queued(&self, now: Millis) -> bool {
-        matches!(
-            self.state,
-            State::Lookup(_) | State::Ready { .. } | State::Announce { .. }
-        ) && self.silence.announced_at.is_none()
+        let is_waiting = match self.state {
+            State::Lookup(_) | State::Ready { .. } | State::Announce { .. } => true,
+            State::Probe | State::Confirm { .. } => self.is_assigned_here(),
+            _ => false,
+        };
+        is_waiting
+            && self.silence.announced_at.is_none()
             && self
                 .started_at
                 .is_some_and(|at| now.since(at) < MAX_ASSIGNMENT_AGE_MS)

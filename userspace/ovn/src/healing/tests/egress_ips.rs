@@ -171,22 +171,117 @@ fn other_node() -> Assignment {
     }
 }
 
-#[test]
-fn assigned_address_is_announced_at_once_although_a_switch_replies_for_it() {
+/// The gateway's own MAC, with which its proxy ARP replies.
+const GATEWAY_PROXY: Host = Host::arp_only(mac(1));
+const FORMER_NODE: Host = Host::arp_only(OLD_MAC);
+/// A Linux proxy, or a switch that suppresses ARP for a MAC that is gone.
+const OTHER_PROXY: Host = Host::arp_only(PROXY_MAC).ignoring_unicast();
+const SERVER: Host = Host::two_way(NEW_MAC);
+
+/// Creates a world where `hosts` reply for an EgressIP that is assigned to this node.
+fn world_with_repliers(hosts: &[Host]) -> World {
     let mut world = world_with_stale_gateway();
     world.assignment = Assignment::ThisNode;
-    world.hosts.insert(EGRESS_IP, vec![Host::arp_only(OLD_MAC)]);
+    world.node.node_macs.insert(OLD_MAC);
+    world.hosts.insert(EGRESS_IP, hosts.to_vec());
+    world
+}
+
+#[test]
+fn assigned_address_is_announced_although_its_former_node_or_a_proxy_replies() {
+    let slow_proxies = (0..=800)
+        .step_by(100)
+        .map(|ms| (OTHER_PROXY.with_delay(ms), 4_000));
+    for (host, limit_ms) in [(FORMER_NODE, 2_500), (GATEWAY_PROXY, 2_500)]
+        .into_iter()
+        .chain(slow_proxies)
+    {
+        let mut world = world_with_repliers(&[host]);
+        let claim = OtherClaim {
+            mac: host.mac,
+            at: world.now,
+            is_local: false,
+        };
+        world.node.latest_claims.insert(EGRESS_IP, claim);
+        world.advance_ms(limit_ms);
+        assert!(world.misdirected.is_empty(), "{host:?}");
+        world.advance_ms(5_000);
+        assert_eq!((world.repairs.len(), world.lookups), (1, 1));
+        assert_eq!(foreign_sources(&mut world), []);
+    }
+}
+
+#[test]
+fn proxys_reply_to_another_request_does_not_make_it_a_server() {
+    for ms in (0..4_000).step_by(100) {
+        let mut world = world_with_repliers(&[OTHER_PROXY]);
+        world
+            .replies
+            .push((world.now.after(ms), EGRESS_IP, PROXY_MAC));
+        world.advance_ms(4_000);
+        assert!(world.misdirected.is_empty(), "{ms}");
+    }
+}
+
+#[test]
+fn server_that_only_replies_keeps_an_assigned_address_and_is_named() {
+    for hosts in [
+        &[SERVER][..],
+        &[SERVER.with_delay(350)],
+        &[
+            FORMER_NODE,
+            GATEWAY_PROXY,
+            OTHER_PROXY,
+            Host::two_way(mac(12)),
+        ],
+    ] {
+        let mut world = world_with_repliers(hosts);
+        for ms in [6_000, 60_000, 900_000] {
+            world.advance_ms(ms);
+            let [source] = foreign_sources(&mut world).try_into().unwrap();
+            assert!(source.is_fault && !source.is_announced);
+            assert_eq!(source.other_mac, hosts.last().map(|host| host.mac));
+        }
+        assert_eq!((announcement_count(&world), world.repairs.len()), (0, 0));
+    }
+}
+
+#[test]
+fn server_keeps_an_assigned_address_each_time_it_takes_it_back() {
+    let mut world = world_with_repliers(&[SERVER]);
+    for _ in 0..10 {
+        world.advance_ms(8_000);
+        // ovn-controller announces the address.
+        world.misdirected.clear();
+        world.advance_ms(4_000);
+        world.misdirected.insert(EGRESS_IP);
+    }
+    assert_eq!((announcement_count(&world), world.repairs.len()), (0, 0));
+}
+
+#[test]
+fn assigned_address_heals_once_its_server_has_missed_two_attempts() {
+    let mut world = world_with_repliers(&[SERVER]);
+    world.advance_ms(10_000);
+    world.hosts.remove(&EGRESS_IP);
+    world.advance_ms(100_000);
+    assert_eq!(announcement_count(&world), 0);
+    world.advance_ms(120_000);
+    assert_eq!(world.repairs.len(), 1);
+}
+
+#[test]
+fn host_on_a_local_port_keeps_an_assigned_address() {
+    let mut world = world_with_repliers(&[]);
     let claim = OtherClaim {
-        mac: OLD_MAC,
+        mac: NEW_MAC,
         at: world.now,
-        is_local: false,
+        is_local: true,
     };
     world.node.latest_claims.insert(EGRESS_IP, claim);
-    world.advance_ms(2_000);
-    assert!(world.misdirected.is_empty());
-    world.advance_ms(5_000);
-    assert_eq!((world.repairs.len(), world.lookups), (1, 1));
-    assert_eq!(foreign_sources(&mut world), []);
+    world.advance_ms(100_000);
+    assert_eq!(announcement_count(&world), 0);
+    assert_eq!(foreign_sources(&mut world)[0].other_mac, Some(NEW_MAC));
 }
 
 #[test]

@@ -1,18 +1,19 @@
-//! Adds `why` checks for EgressIPs that, according to the running agent, are not receiving any
-//! return traffic.
+//! Adds `why` checks for this node's EgressIPs: whether another host answers for one, and which
+//! of them receive no return traffic, according to the running agent.
 
 use std::net::IpAddr;
 
 use neighsteer_ovn::healing::{Assignment, SilentEgressIp};
 
-use super::examiner::Examiner;
+use super::{examiner::Examiner, lock};
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, socket::Command},
         healing::State,
     },
-    diagnosis::why::{Check, Part},
-    gateway::Role,
+    diagnosis::why::{Check, OnWire, Part, changes_note},
+    gateway::{FrameKind, Gateway, Role},
+    ids::Mac,
 };
 
 /// How long return traffic must be absent before we report it. A shorter gap could just be a slow
@@ -20,6 +21,51 @@ use crate::{
 const MIN_SILENCE_MS: u64 = 2_000;
 /// Maximum number of addresses to report when the sender's EgressIP is unknown.
 const MAX_ADDRESSES: usize = 3;
+
+/// Probes an EgressIP or VIP of this node, for which no other host should answer. Returns no checks
+/// for any other address, or if no frame may be sent.
+pub(super) async fn probe(examiner: &Examiner<'_>, address: IpAddr) -> anyhow::Result<Vec<Check>> {
+    let group = examiner.group;
+    // Without the node's NAT and host addresses, the probe takes the address for a neighbour's.
+    let gateway = &Gateway::for_group(group);
+    if examiner.query.passive
+        || examiner.data_source.bundle().is_some()
+        || !matches!(examiner.gateway.role(address), Role::Nat | Role::Host)
+        || gateway.role(address) != Role::Neighbor
+    {
+        return Ok(Vec::new());
+    }
+
+    let _lock = lock::acquire(address).await?;
+    let examiner = Examiner {
+        gateway,
+        ..*examiner
+    };
+    let result = examiner.probe_if_allowed(address, None).await?;
+    let OnWire::Probed(frames) = &result.wire else {
+        return Ok(vec![result.wire.check(group, gateway, address)]);
+    };
+    let other = frames
+        .iter()
+        .find(|frame| frame.form == FrameKind::Reply && frame.mac != group.bridge_mac);
+    let mut checks = vec![match other.map(|frame| frame.mac) {
+        Some(mac) => Part::Wire.failed(
+            format!("{address} is an address of this node, but {mac} answers for it too"),
+            other_host_advice(mac),
+        ),
+        None => Part::Wire.ok(format!("no other host answers for {address}")),
+    }];
+    checks.extend(changes_note(&examiner.changed_rows(&result).await?, None));
+    Ok(checks)
+}
+
+fn other_host_advice(mac: Mac) -> String {
+    format!(
+        "look up {mac} in the switch. If it is a server's, give it or the EgressIP another address; \
+         if it is a node's, `kubectl get egressips` shows which node should have the address; if it \
+         is a router's, turn its proxy ARP or NDP off"
+    )
+}
 
 /// Returns a check for each silent EgressIP that the sender might be using. `source_ip` is the
 /// sender's address after the router's SNAT.
@@ -80,8 +126,7 @@ fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) ->
         "check that ovnkube-node runs on this node and reaches the API server".to_owned()
     } else if let Some(mac) = silent.other_mac {
         finding += &format!("; another host with the MAC {mac} has answered for it");
-        "find that host: `kubectl get egressips` shows which node should have the address"
-            .to_owned()
+        other_host_advice(mac)
     } else if silent.assignment == Assignment::NoAnswer {
         finding += "; the API server has not confirmed that the address is this node's own";
         "check this node's connection to the API server: the agent announces nothing without it"

@@ -224,6 +224,8 @@ async fn examine(
         Path::Service(_)
     ) {
         steps.extend(service::checks(&examiner).await?);
+    } else {
+        steps.extend(egress_ips::probe(&examiner, address).await?);
     }
 
     // Check each neighbour on the route, stopping at the first failure.

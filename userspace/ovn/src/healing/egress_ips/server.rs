@@ -1,0 +1,103 @@
+//! Rules out that an address that the cluster has assigned to this node is also a server's.
+//!
+//! A reply to a request to all hosts does not prove that. It may come from the former node, from a
+//! proxy, or from a switch on behalf of a MAC that is gone. The first is known by its MAC, and so is
+//! a next hop's proxy. Any other MAC is a server's if it also replies to [`Frame::OwnerProbe`].
+//!
+//! [`Frame::OwnerProbe`]: crate::healing::Frame::OwnerProbe
+
+use std::mem;
+
+use super::{Context, Entry, MAX_PEERS, attempt::State};
+use crate::{
+    healing::Node,
+    ids::Mac,
+    model::constants::BINDING_AGE_MS,
+    neighbours::{Probe, Rank, Trigger},
+};
+
+/// How long a server has to reply to the requests to all hosts.
+const REPLY_TIMEOUT_MS: u64 = 400;
+/// The pause before the probes. Linux delays a proxy's reply to a request to all hosts by up to 0.8 s.
+const PROXY_DELAY_MS: u64 = 500;
+/// How many of three probes a server replies to. A single reply may be a proxy's to another request,
+/// such as an announcement of ovn-controller.
+const MIN_REPLIES: u8 = 2;
+
+impl Entry {
+    /// Asks all hosts for the address, twice if another host has ever used it.
+    pub(super) fn start_search(&self, context: &mut Context<'_, impl Node>) -> State {
+        let (node, now) = (context.node, context.now);
+        let target = (self.ip, Mac::BROADCAST);
+        let frames = 1 + u8::from(node.other_claim(self.ip, node.group().bridge_mac).is_some());
+        context.prober.stop(target);
+        context.prober.start(Probe {
+            rank: Rank::Started(self.silence.since),
+            frames,
+            retransmit_ms: REPLY_TIMEOUT_MS / u64::from(frames),
+            ..Probe::new(target, Trigger::Conflict, self.round_class(1), now)
+        });
+        State::Probe
+    }
+
+    /// Records a frame from another host. Returns whether it shows that the host is a server.
+    pub(super) fn note_replier(&mut self, mac: Mac) -> bool {
+        match &mut self.state {
+            State::Confirm {
+                mac: probed,
+                awaits_reply,
+                replies,
+            } if *probed == mac => {
+                *replies += u8::from(mem::take(awaits_reply));
+                *replies >= MIN_REPLIES
+            }
+            _ => {
+                if self.repliers.len() < MAX_PEERS {
+                    self.repliers.insert(mac);
+                }
+                false
+            }
+        }
+    }
+
+    /// Probes the next MAC that may be a server's. Returns `None` if none is left.
+    pub(super) fn confirm_replier(
+        &mut self,
+        context: &mut Context<'_, impl Node>,
+    ) -> Option<State> {
+        let (node, now) = (context.node, context.now);
+        // A host on a local bridge port gets neither our requests nor our probes.
+        let local = node
+            .other_claim(self.ip, node.group().bridge_mac)
+            .filter(|claim| claim.is_local && now.since(claim.at) < BINDING_AGE_MS);
+        if let Some(claim) = local {
+            self.silence.other_mac = Some(claim.mac);
+            return Some(State::Stale);
+        }
+
+        let mac = loop {
+            let mac = self.repliers.pop_first()?;
+            if !node.is_node_mac(mac) && !self.is_next_hop_mac(mac, node) {
+                break mac;
+            }
+        };
+        context.prober.start(Probe {
+            not_before: now.after(PROXY_DELAY_MS),
+            frames: MIN_REPLIES + 1,
+            retransmit_ms: REPLY_TIMEOUT_MS / 2,
+            ..Probe::new((self.ip, mac), Trigger::Conflict, self.round_class(1), now)
+        });
+        Some(State::Confirm {
+            mac,
+            awaits_reply: false,
+            replies: 0,
+        })
+    }
+
+    fn is_next_hop_mac(&self, mac: Mac, node: &impl Node) -> bool {
+        let (destination, path_mac) = self.path;
+        let has_mac = |hop| node.row_macs(hop).into_values().any(|row| row == mac);
+        (destination.is_unspecified() && path_mac == mac)
+            || node.next_hops().into_iter().any(has_mac)
+    }
+}
