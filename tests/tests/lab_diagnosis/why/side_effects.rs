@@ -261,7 +261,7 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
         let host_entry = run_checked(ip_command().args(["neigh", "show", &address.to_string()]));
         assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
-        assert!(text.contains(&format!("sent only to {MAC_B}")), "{text}");
+        assert!(text.contains(&format!("sent only to {mac}")), "{text}");
     })
     .unwrap();
 }

@@ -19,6 +19,16 @@ use crate::{
 /// One entry in the response to [`Command::Neighbours`](super::socket::Command::Neighbours).
 pub(crate) type Neighbor = neighbors::Neighbor<Arc<str>, Vec<Arc<str>>>;
 
+/// A [`Neighbor`] as the agent sends it, with a field that the released type cannot gain.
+#[derive(serde::Serialize)]
+pub(crate) struct AnnouncedNeighbor {
+    #[serde(flatten)]
+    pub(crate) neighbor: Neighbor,
+    /// The MAC that has announced the address last on the gateway VLAN.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) announced_by: Option<crate::ids::Mac>,
+}
+
 pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorMode<T> {
     status::MirrorMode {
         setting: variant_name(mode.setting).into(),

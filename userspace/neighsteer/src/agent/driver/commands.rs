@@ -8,7 +8,7 @@ use super::Driver;
 use crate::agent::{
     api::{
         agent_status::{AgentStatus, StatusInputs, node_name},
-        answers::neighbor,
+        answers::{AnnouncedNeighbor, neighbor},
         metrics::Samples,
         named::with_node_name,
         socket::{Command, IncidentsAnswer, PauseAnswer},
@@ -51,6 +51,21 @@ impl Driver {
                     .entries(view, &|bridge, path| self.healers.traffic(bridge, path))
                     .into_iter()
                     .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
+                    .map(|neighbor| {
+                        let group = view.topology.groups.iter().find(|group| {
+                            group.bridge == neighbor.bridge
+                                && group.gateway_vlan.unwrap_or_default() == neighbor.vlan
+                        });
+                        let announced_by = group
+                            .and_then(|group| {
+                                self.monitor.last_announcement(group, neighbor.address)
+                            })
+                            .map(|(mac, _)| mac);
+                        AnnouncedNeighbor {
+                            neighbor,
+                            announced_by,
+                        }
+                    })
                     .collect();
                 serde_json::to_value(neighbours)?
             }

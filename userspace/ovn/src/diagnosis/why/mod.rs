@@ -12,7 +12,6 @@ mod next_hops;
 mod open_incidents;
 mod probe_effects;
 mod route;
-mod serving_mac;
 #[cfg(test)]
 mod tests;
 
@@ -24,8 +23,8 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
+    neighbor::check_answers,
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},
     probe_effects::{RouterMacs, RowChange, changes_note, restored_note, unicast_only},
-    serving_mac::{MacsToKeep, check_answers},
 };

@@ -9,7 +9,7 @@ use std::{
 
 use super::{Check, Part, RowChange, comma_separated};
 use crate::{
-    diagnosis::audit::FollowerNoFlood,
+    diagnosis::{audit::FollowerNoFlood, incidents::Record},
     ids::Mac,
     model::{
         gateway::{FrameKind, Gateway, Learning, ReceivedFrame, Rejection},
@@ -322,6 +322,24 @@ impl OnWire {
         };
         Part::Wire.failed(description, advice)
     }
+}
+
+/// Returns an unknown result if `mac` has replied for `ip`, but has never answered an IP packet.
+#[must_use]
+pub fn check_answers(ip: IpAddr, mac: Mac, record: &Record) -> Option<Check> {
+    let has_answered = record.answered_ms.is_some() || !record.serving.is_empty();
+    if has_answered || !record.never_answered.contains(&mac) {
+        return None;
+    }
+    let protocol = if ip.is_ipv4() { "ARP" } else { "NDP" };
+    Some(Part::Answer.unknown(
+        format!(
+            "{protocol} works, but this node has sent IP packets to {ip}, and the agent has seen \
+             no packet come back from {mac}"
+        ),
+        "unless the traffic is one-way, check that host's firewall; keepalived drops packets for \
+         its address with `vrrp_strict` or `no_accept`",
+    ))
 }
 
 impl Evidence<'_> {

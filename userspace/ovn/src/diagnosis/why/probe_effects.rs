@@ -1,7 +1,12 @@
 //! Reports a probe's side effects on `MAC_Binding` rows. Any router may learn from the reply, not
 //! just the one being checked.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use super::{Check, Part};
 use crate::{base::text::names, ids::Mac};
@@ -36,6 +41,28 @@ impl RouterMacs {
         let mut macs: Vec<_> = router_counts.into_iter().collect();
         macs.sort_by_key(|(mac, count)| Reverse((*count, Some(*mac) == bound)));
         macs.into_iter().map(|(mac, _)| mac).collect()
+    }
+
+    /// Returns the MACs of the routers and the host in the order in which healing asks them: the one
+    /// that was announced last, the host's, and then those whose traffic is answered.
+    #[must_use]
+    pub fn macs_to_ask(
+        &self,
+        bound: Option<Mac>,
+        announced: Option<Mac>,
+        host: Option<Mac>,
+        answered: &BTreeSet<Mac>,
+    ) -> Vec<Mac> {
+        let mut macs = self.most_common_first(bound);
+        macs.extend(host.filter(|mac| !macs.contains(mac)));
+        macs.sort_by_key(|mac| {
+            (
+                Some(*mac) != announced,
+                Some(*mac) != host,
+                !answered.contains(mac),
+            )
+        });
+        macs
     }
 
     /// Returns the rows that have changed since `before` and now hold a MAC in `replied`.
@@ -85,12 +112,12 @@ pub fn changes_note(rows: &[RowChange], other_effect: Option<String>) -> Option<
     Some(Part::Probe.note(found))
 }
 
-/// Builds a note explaining that the probe restored the MAC the routers were using.
+/// Builds a note explaining that the probe has ended with the MAC that the routers should keep.
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
         "routers or the host may have briefly learnt another MAC from the probe, so its last \
-         request was sent only to {mac}; that is the MAC they had for {ip}, and it still answers"
+         request was sent only to {mac}; this node had that MAC for {ip}, and it still replies"
     ))
 }
 
@@ -135,6 +162,19 @@ mod tests {
         assert_eq!(rows(&[A, B]).most_common_first(Some(B)), [B, A]);
         assert_eq!(rows(&[]).most_common_first(Some(A)), [A]);
         assert_eq!(rows(&[A]).most_common_first(None), [A]);
+    }
+
+    #[test]
+    fn announced_mac_is_asked_first_then_the_hosts_then_the_one_that_answers() {
+        let ask = |macs: &[Mac], announced, host, answered: &[Mac]| {
+            rows(macs).macs_to_ask(None, announced, host, &answered.iter().copied().collect())
+        };
+        assert_eq!(ask(&[A, A, B], Some(B), Some(A), &[A]), [B, A]);
+        assert_eq!(ask(&[A, A], None, Some(B), &[A]), [B, A]);
+        assert_eq!(ask(&[A, A, B], None, None, &[B]), [B, A]);
+        assert_eq!(ask(&[], None, Some(B), &[]), [B]);
+        // The announced MAC has been replaced everywhere.
+        assert_eq!(ask(&[A, A], Some(B), Some(A), &[]), [A]);
     }
 
     #[test]

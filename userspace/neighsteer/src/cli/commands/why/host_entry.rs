@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::{
     agent::monitor::kernel::host_interface,
     datapath::netlink,
-    diagnosis::why::{Check, MacsToKeep, changes_note},
+    diagnosis::why::{Check, changes_note},
     ids::Mac,
     topology::BridgeGroup,
 };
@@ -29,13 +29,12 @@ impl HostEntry {
         }
     }
 
-    /// Writes the serving MAC, or else the original one, if another of `repliers` has taken the entry.
+    /// Writes the first of `kept` that has replied, if another of `repliers` has taken the entry.
     /// Sending another request would not work, because Linux ignores ARP replies for a second after
     /// an entry changes.
-    pub(super) fn restore(&self, kept: &MacsToKeep, repliers: &[Mac]) {
-        if let Some(wanted) = self
-            .original
-            .and_then(|original| kept.for_host(original, repliers))
+    pub(super) fn restore(&self, kept: &[Mac], repliers: &[Mac]) {
+        if self.original.is_some()
+            && let Some(&wanted) = kept.iter().find(|mac| repliers.contains(mac))
             && self.changed_to(repliers).is_some_and(|mac| mac != wanted)
             && let Err(error) = netlink::replace_neighbour(&self.interface, self.neighbour, wanted)
         {

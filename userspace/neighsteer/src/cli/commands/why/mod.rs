@@ -59,7 +59,7 @@ use crate::{
 Like arping and ndisc6, this command probes the neighbour. It sends up to three requests from the \
 node's address, which requires the NET_RAW capability. If the reply's MAC differs from the \
 router's binding, it sends up to seven more to detect load sharing. If several MACs reply, the \
-routers get the one that last answered traffic, or else keep theirs. The output lists \
+routers get the one that was announced last, or else the host's. The output lists \
 each row that the probe changed. With --passive or --from, nothing is sent.
 
 The exit code is 0 if every check passed, 1 if a check failed, and 2 if a check was inconclusive. \
@@ -302,7 +302,7 @@ async fn examine(
         && !group.on_link.is_next_hop(address)
         && verdict(&steps) == Outcome::Ok
     {
-        let record = running::record(source, group, address).await;
+        let (record, _) = running::record(source, group, address).await;
         steps.extend(check_answers(address, mac, &record));
     }
     let report = Report {

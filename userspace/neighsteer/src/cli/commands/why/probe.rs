@@ -2,7 +2,7 @@
 //!
 //! The gateway routers learn from the replies, and keep the MAC that replied last. If two hosts
 //! claim the address, a probe could therefore switch the routers to the wrong host. To avoid this,
-//! the probe makes sure that the *kept MAC* replies last: one that serves, or else one in use.
+//! the probe makes sure that the *kept MAC* replies last: the first that healing would ask.
 //!
 //! Hosts with a duplicate address all reply to each request, which gives *surplus* replies: more
 //! replies than requests. Load-sharing routers take turns, so each request gets only one reply.
@@ -23,7 +23,7 @@ use crate::{
         neighbor_socket::{CapturedFrame, NeighborSocket},
         packet::PacketSocket,
     },
-    diagnosis::{incidents::ProbeReplies, why::MacsToKeep},
+    diagnosis::incidents::ProbeReplies,
     frames::{Message, NeighbourMessage},
     gateway::{FrameKind, Gateway, ReceivedFrame},
     ids::Mac,
@@ -104,7 +104,8 @@ pub(super) struct Prober<'a> {
     access_vlan: Option<u16>,
     /// The neighbour's entry in the host's kernel, which the replies can also overwrite.
     pub(super) host_entry: HostEntry,
-    pub(super) kept: MacsToKeep,
+    /// The MACs of the routers and the host. Both should end with the first that replies.
+    pub(super) kept: Vec<Mac>,
 }
 
 /// The responses to a broadcast probe.
@@ -136,7 +137,7 @@ impl<'a> Prober<'a> {
             message: request_message(group, neighbour, tag)?,
             access_vlan,
             host_entry: HostEntry::read(group, neighbour),
-            kept: MacsToKeep::default(),
+            kept: Vec::new(),
         })
     }
 
@@ -282,12 +283,9 @@ impl<'a> Session<'a> {
         self.sender.send(&frame.map_err(io::Error::other)?)
     }
 
-    /// Sends a request to `mac` whose reply also corrects the host, if that MAC serves. The reply
-    /// to a plain unicast NS names no MAC, so Linux would take it as proof of the dead one.
+    /// Sends a request to `mac` whose reply also corrects the host. The reply to a plain unicast NS
+    /// names no MAC, so Linux would take it as proof of the MAC that it has.
     fn send_correction(&self, mac: Mac) -> io::Result<()> {
-        if !self.prober.kept.serves(mac) {
-            return self.send_unicast(mac);
-        }
         let mut frame = self.prober.request()?;
         frame.splice(..mac.0.len(), mac.0);
         self.sender.send(&frame)

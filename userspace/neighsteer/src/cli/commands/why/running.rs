@@ -1,7 +1,9 @@
 //! Fetches agent state for `why`, from either the running agent or a bundle. Queries return empty
 //! results if the agent is unavailable.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use serde::Deserialize;
 
 use crate::{
     agent::{
@@ -104,7 +106,7 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
 
 /// Returns the agent's view of a neighbour's MAC: the target of an active redirect, or otherwise
 /// the MAC that most recently claimed the address. If that MAC shares load with the router's
-/// `bound_mac`, returns `bound_mac` instead. If it is silent, returns a MAC that serves.
+/// `bound_mac`, returns `bound_mac` instead.
 pub(super) async fn last_seen_mac(
     source: &Source,
     group: &BridgeGroup,
@@ -132,14 +134,6 @@ pub(super) fn last_claimed_mac(
 ) -> Option<Mac> {
     let entry = find_neighbour(neighbour_list, group, neighbour)?;
     let latest_mac = entry.claims.first()?.mac;
-    let Record {
-        serving, silent, ..
-    } = &entry.record;
-    if !serving.is_empty() && silent.contains(&latest_mac) {
-        return bound_mac
-            .filter(|mac| serving.contains(mac))
-            .or(serving.first().copied());
-    }
     let load_sharing_macs = &entry.record.shared_by;
     let bound_mac = bound_mac
         .filter(|mac| load_sharing_macs.contains(mac) && load_sharing_macs.contains(&latest_mac));
@@ -161,14 +155,32 @@ pub(super) fn shared_lookup_mac(
         .shared_lookup
 }
 
-/// Returns what the agent has recorded about a neighbour, such as which of its MACs serve.
-pub(super) async fn record(source: &Source, group: &BridgeGroup, neighbour: IpAddr) -> Record {
-    let list: Vec<Neighbor> = source
+/// Returns what the agent has recorded about a neighbour, and the MAC that has announced it last.
+pub(super) async fn record(
+    source: &Source,
+    group: &BridgeGroup,
+    neighbour: IpAddr,
+) -> (Record, Option<Mac>) {
+    #[derive(Deserialize)]
+    struct Entry {
+        bridge: Arc<str>,
+        vlan: u16,
+        address: IpAddr,
+        #[serde(default)]
+        record: Record,
+        announced_by: Option<Mac>,
+    }
+
+    let list: Vec<Entry> = source
         .query_agent(Command::Neighbours)
         .await
         .unwrap_or_default();
-    find_neighbour(&list, group, neighbour)
-        .map(|entry| entry.record.clone())
+    let vlan = group.gateway_vlan.unwrap_or_default();
+    list.into_iter()
+        .find(|entry| {
+            entry.address == neighbour && entry.vlan == vlan && entry.bridge == group.bridge
+        })
+        .map(|entry| (entry.record, entry.announced_by))
         .unwrap_or_default()
 }
 

@@ -1,5 +1,5 @@
 //! Probes a neighbour for `why`. Replies can overwrite bindings on the routers and the host, so
-//! this also leaves them with the MAC that serves, or else with their original one.
+//! this also leaves them with the MAC that healing would choose.
 //!
 //! "The wire" is the external network, as opposed to the bindings stored in OVN.
 
@@ -25,9 +25,7 @@ use crate::{
     datapath::read::now_ns,
     diagnosis::{
         incidents::BindingTable,
-        why::{
-            Check, MacsToKeep, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only,
-        },
+        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
     },
     gateway::FrameKind,
     ids::Mac,
@@ -47,13 +45,6 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
 const READS_WITH_UNKNOWN_CONTROLLER_STATE: usize = 8;
 const READS_WITH_SLOW_OR_STOPPED_CONTROLLER: usize = 2;
 const READS_WITH_PROMPT_CONTROLLER: usize = 1;
-/// How often to repeat the request for routers and a host that have not left a dead MAC. The reply
-/// may be unable to reach them.
-const MAX_REPAIR_REQUESTS: usize = 3;
-/// How long to wait for traffic that shows whether a previous MAC still serves.
-const TRIAL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Delay between two requests to the agent in that time.
-const TRIAL_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
 
@@ -72,8 +63,6 @@ pub(super) struct ProbeResult {
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
     confirmed: Option<ConfirmedMac>,
-    /// A note if the confirmed MAC was chosen because it serves.
-    serving_note: Option<Check>,
 }
 
 /// The MAC that routers should keep, confirmed by a unicast request.
@@ -95,7 +84,6 @@ impl ProbeResult {
             host_change: None,
             macs: Vec::new(),
             confirmed: None,
-            serving_note: None,
         }
     }
 
@@ -118,8 +106,7 @@ impl ProbeResult {
                  `neighsteer neighbors`",
             ));
         } else if confirmed.has_other_replier {
-            let restored = || restored_note(self.neighbour, confirmed.mac);
-            checks.push(self.serving_note.clone().unwrap_or_else(restored));
+            checks.push(restored_note(self.neighbour, confirmed.mac));
         } else {
             // The neighbour only answers unicast requests. That finding replaces the path checks.
             checks.retain(|check| check.part == Part::Probe);
@@ -176,9 +163,9 @@ impl Examiner<'_> {
         };
 
         let rows_before = self.router_macs(neighbour).await?;
-        let record = running::record(self.data_source, group, neighbour).await;
-        let in_rows = rows_before.most_common_first(bound_mac);
-        prober.kept = MacsToKeep::new(in_rows, prober.host_entry.original, record);
+        let (record, announced) = running::record(self.data_source, group, neighbour).await;
+        let host = prober.host_entry.original;
+        prober.kept = rows_before.macs_to_ask(bound_mac, announced, host, &record.serving);
         let probe_report = Probe {
             bridge: Arc::clone(bridge),
             address: neighbour,
@@ -215,7 +202,6 @@ impl Examiner<'_> {
         }
 
         running::report_probe(self.data_source, probe_report).await;
-        self.check_previous_mac(&mut prober, &mut result).await?;
         let is_restored = self.restore_rows(&prober, &result).await?;
         result.restore_failed = !is_restored;
         result.host_change = prober.host_entry.change_note(&result.macs);
@@ -233,12 +219,12 @@ impl Examiner<'_> {
     ) -> io::Result<ProbeResult> {
         // Look for the kept MAC even if this router has no row, since the extra requests reveal
         // load sharing.
-        let kept_mac = prober.kept.routers.first().copied();
+        let kept_mac = prober.kept.first().copied();
         let replies = prober.broadcast(bound_mac.or(kept_mac), kept_mac)?;
         let mut claims = replies.claims;
         let mut macs = replies.macs;
         let mut confirmed = None;
-        for &mac in prober.kept.routers.iter().take(MAX_MACS) {
+        for &mac in prober.kept.iter().take(MAX_MACS) {
             let has_other_replier = macs.iter().any(|other| *other != mac);
             // The broadcasts were answered, and no other MAC can have displaced this one.
             if !has_other_replier && !claims.is_empty() {
@@ -274,36 +260,7 @@ impl Examiner<'_> {
             host_change: None,
             macs,
             confirmed,
-            serving_note: confirmed.and_then(|confirmed| prober.kept.note(confirmed.mac)),
         })
-    }
-
-    /// Gives the traffic back if the probe has moved it to a previous MAC that is silent too. A new
-    /// gateway may only be slow to forward, and nothing else would return the routers to it.
-    async fn check_previous_mac(
-        &self,
-        prober: &mut Prober<'_>,
-        result: &mut ProbeResult,
-    ) -> io::Result<()> {
-        let Some(confirmed) = &mut result.confirmed else {
-            return Ok(());
-        };
-        let tried = confirmed.mac;
-        let Some(overruled) = prober.kept.overruled_by(tried, &result.macs) else {
-            return Ok(());
-        };
-        let deadline = Instant::now() + TRIAL_TIMEOUT;
-        while Instant::now() < deadline {
-            let record = running::record(self.data_source, self.group, result.neighbour).await;
-            if record.silent.contains(&tried) && !record.never_answered.contains(&tried) {
-                result.serving_note = Some(prober.kept.give_back(tried, overruled));
-                confirmed.mac = overruled;
-                prober.unicast(overruled)?;
-                break;
-            }
-            sleep(TRIAL_PAUSE).await;
-        }
-        Ok(())
     }
 
     /// Resends the unicast request to the confirmed MAC for as long as any row points at another
@@ -319,16 +276,9 @@ impl Examiner<'_> {
         else {
             return Ok(true);
         };
-        // The host also learns from the replies that restore the routers' rows, but its original
-        // MAC may have been different.
         prober.host_entry.restore(&prober.kept, &result.macs);
         let deadline = Instant::now() + RESTORE_TIMEOUT;
         let mut clean_reads = 0;
-        let mut repairs_left = if prober.kept.serves(mac) {
-            MAX_REPAIR_REQUESTS
-        } else {
-            0
-        };
         while Instant::now() < deadline {
             let start = Instant::now();
             // A busy ovn-controller may not have written the second host's MAC yet. Querying it
@@ -338,11 +288,7 @@ impl Examiner<'_> {
             let state_after = self.query_controller().await;
             let rows = self.router_macs(result.neighbour).await?;
             let changes = rows.changes_since(&result.rows_before, &result.macs);
-            let mut in_use = rows.0.values().copied().chain(prober.host_entry.current());
-            let needs_repair = repairs_left > 0
-                && in_use.any(|other| result.macs.contains(&other) && !prober.kept.serves(other));
-            if needs_repair || changes.iter().any(|change| change.new != mac) {
-                repairs_left = repairs_left.saturating_sub(1);
+            if changes.iter().any(|change| change.new != mac) {
                 clean_reads = 0;
                 prober.unicast(mac)?;
                 prober.host_entry.restore(&prober.kept, &result.macs);
