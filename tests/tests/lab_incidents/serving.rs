@@ -77,12 +77,13 @@ fn wait_until_served(clients: &[Client], machine: &Machine) {
     }
 }
 
-fn check_former_holder_that_still_replies(flags: &[&str]) {
+fn check_announced_host_that_serves_nothing(flags: &[&str]) {
     let (rig, _agent) = start(flags);
     let vips = vips();
     let [former, holder] = [1, 2].map(|number| Machine::start(&rig.lab, number, &vips));
-    let (dead, serving) = (former.mac(), holder.mac());
+    let (served, announced) = (former.mac(), holder.mac());
     former.claim(&vips);
+    send(&rig, &vips.map(|vip| announcement(served, vip)));
     let mut clients = Vec::new();
     for vip in vips {
         clients.push(Client::queries(
@@ -93,75 +94,63 @@ fn check_former_holder_that_still_replies(flags: &[&str]) {
         clients.push(Client::queries(rig.lab.node_netns(), &[vip], PACE));
     }
     wait_until_served(&clients, &former);
-    clients[0].keep_sending_for(Duration::from_secs(2));
-    holder.claim(&vips);
-    send(&rig, &vips.map(|vip| announcement(serving, vip)));
-    wait_until_served(&clients, &holder);
-    former.set_hung(true);
-    clients[0].keep_sending_for(Duration::from_secs(3));
+    wait_for_counter_reading(&rig, 3);
 
-    // The former holder replies, as it does to a probe of OVN.
-    send(&rig, &vips.map(|vip| reply(dead, vip)));
-    clients[0].keep_sending_for(Duration::from_secs(10));
-    if flags.is_empty() {
-        let text = format!("from {serving}, which served this node's traffic, to {dead}");
-        provoke_incidents(
-            &rig,
-            vips.map(|vip| (format!("silent-host {vip}"), &*text)),
-            no_traffic,
-        );
-    }
+    holder.set_hung(true);
+    holder.claim(&vips);
+    send(&rig, &vips.map(|vip| announcement(announced, vip)));
+    let text = format!("from {served}, which served this node's traffic, to {announced}");
+    provoke_incidents(
+        &rig,
+        vips.map(|vip| (format!("silent-host {vip}"), &*text)),
+        no_traffic,
+    );
     for vip in vips {
-        assert_why(
-            &rig,
-            vip,
-            EXIT_FAULT,
-            &format!("sent only to {serving}, which serve"),
-        );
+        assert_why(&rig, vip, EXIT_FAULT, &format!("sent only to {announced}"));
         for row in rig.lab.mac_bindings(vip).unwrap() {
-            assert_eq!(row.mac, serving.to_string(), "{}", row.logical_port);
+            assert_eq!(row.mac, announced.to_string(), "{}", row.logical_port);
         }
         let mut ip = rig.lab.node_netns().command("ip");
         let entry = run_checked(ip.args(["neigh", "show", &vip.to_string()]));
-        assert!(entry.contains(&serving.to_string()), "{entry}");
+        assert!(entry.contains(&announced.to_string()), "{entry}");
     }
+    holder.set_hung(false);
     wait_until_served(&clients, &holder);
 
     // Both hosts keep replying, which makes it a dispute.
-    let replies = vips.map(|vip| [reply(dead, vip), reply(serving, vip)]);
-    let text = format!("traffic is served by {serving}");
+    let replies = vips.map(|vip| [reply(served, vip), reply(announced, vip)]);
     provoke_incidents(
         &rig,
-        vips.map(|vip| (format!("address-disputed {vip}"), &*text)),
+        vips.map(|vip| (format!("address-disputed {vip}"), "traffic is served by")),
         || send(&rig, replies.as_flattened()),
     );
     for incident in all_incidents(&rig) {
         assert!(
             !incident
                 .to_string()
-                .contains(&format!("Still using {serving}")),
+                .contains(&format!("Still using {announced}")),
             "{incident}"
         );
     }
 }
 
 #[test]
-fn observer_names_the_serving_mac_and_why_keeps_it() {
-    check_former_holder_that_still_replies(&[]);
+fn observer_names_both_macs_and_why_keeps_the_announced_one() {
+    check_announced_host_that_serves_nothing(&[]);
 }
 
 #[test]
-fn healing_agent_names_the_serving_mac_and_why_keeps_it() {
-    check_former_holder_that_still_replies(&["--heal"]);
+fn healing_agent_names_both_macs_and_why_keeps_the_announced_one() {
+    check_announced_host_that_serves_nothing(&["--heal"]);
 }
 
 #[test]
-fn steering_agent_names_the_serving_mac_and_why_keeps_it() {
-    check_former_holder_that_still_replies(&["--steer"]);
+fn steering_agent_names_both_macs_and_why_keeps_the_announced_one() {
+    check_announced_host_that_serves_nothing(&["--steer"]);
 }
 
 #[test]
-fn machine_that_takes_the_gateways_address_is_critical_until_why_undoes_it() {
+fn machine_that_takes_the_gateways_address_is_critical_and_why_repairs_once_it_is_gone() {
     let (rig, _agent) = start(&[]);
     let mut marker = 2;
     for (gateway, remote) in [
@@ -186,15 +175,11 @@ fn machine_that_takes_the_gateways_address_is_critical_until_why_undoes_it() {
                     .unwrap();
             });
             assert_alert_fires(&rig, "NeighsteerNextHopFails", "cause='silent-host'");
-            assert_why(
-                &rig,
-                remote,
-                EXIT_FAULT,
-                &format!("nothing comes back from {MAC_B}"),
-            );
-            rig.ping(Network(1), remote);
+            assert_why(&rig, remote, EXIT_FAULT, &format!("sent only to {MAC_B}"));
         })
         .unwrap();
+        rig.run(&["why", "tenant-1", &remote.to_string()]);
+        rig.ping(Network(1), remote);
     }
 }
 
@@ -273,9 +258,9 @@ fn node_address_on_the_uplink_is_named_by_status_doctor_and_why() {
     }
 }
 
-/// A machine announces the gateway's address and drops the node's UDP queries. Either it is a new
-/// gateway that forwards later, or the former gateway still serves.
-fn check_silent_new_gateway(gateway: IpAddr, remote: &str, is_failover: bool) {
+/// A machine announces the gateway's address and drops the node's UDP queries. The former gateway
+/// would still forward them.
+fn check_silent_new_gateway(gateway: IpAddr, remote: &str) {
     let (rig, _agent) = start(&[]);
     let remote = [remote.parse().unwrap()];
     let length = if gateway.is_ipv4() { 16 } else { 64 };
@@ -303,29 +288,18 @@ fn check_silent_new_gateway(gateway: IpAddr, remote: &str, is_failover: bool) {
     );
     assert_eq!(worst_kind(&rig), "critical-incident");
 
-    former.set_hung(is_failover);
-    let (holder, note) = if is_failover {
-        (&new, "given the traffic back to")
-    } else {
-        (&former, "sent only to")
-    };
     assert_why(
         &rig,
         remote[0],
         EXIT_FAULT,
-        &format!("{note} {}", holder.mac()),
+        &format!("sent only to {}", new.mac()),
     );
-    holder.set_hung(false);
-    wait_until_served(&clients, holder);
+    new.set_hung(false);
+    wait_until_served(&clients, &new);
 }
 
 #[test]
-fn machine_that_drops_the_gateways_udp_traffic_is_critical() {
-    check_silent_new_gateway(GATEWAY_IPV4.into(), "192.0.2.1", false);
-}
-
-#[test]
-fn why_leaves_routers_with_a_new_gateway_that_does_not_forward_yet() {
-    check_silent_new_gateway(GATEWAY_IPV4.into(), "192.0.2.1", true);
-    check_silent_new_gateway(GATEWAY_IPV6.into(), "2001:db8::1", true);
+fn new_gateway_that_does_not_forward_yet_is_critical_and_why_leaves_routers_with_it() {
+    check_silent_new_gateway(GATEWAY_IPV4.into(), "192.0.2.1");
+    check_silent_new_gateway(GATEWAY_IPV6.into(), "2001:db8::1");
 }

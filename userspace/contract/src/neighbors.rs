@@ -148,12 +148,11 @@ pub struct Record {
     pub duplicates: BTreeSet<Mac>,
     /// MACs that answer this node's IP traffic. For a next hop, routed traffic decides.
     pub serving: BTreeSet<Mac>,
-    /// MACs that this node has sent IP packets to for 2 s or more, with nothing coming back.
+    /// MACs that this node has sent IP packets to for a second or more, with nothing coming back.
     pub silent: BTreeSet<Mac>,
     /// The `silent` MACs from which the agent has never seen a packet come back.
     pub never_answered: BTreeSet<Mac>,
-    /// If no MAC serves: the one that did until the traffic went to a silent MAC. `None` if that
-    /// MAC has announced an address other than a next hop, because such a move may be intended.
+    /// If no MAC serves: the one that did until the traffic went to a silent MAC.
     pub previous: Option<Mac>,
 }
 

@@ -45,18 +45,11 @@ impl Inspection<'_> {
         let mut record = Record::default();
         if vlan == self.gateway.vlan() {
             let macs = self.serving_macs(address, rows, traffic);
-            record.serving = macs.serving.keys().copied().collect();
+            record.serving = macs.serving;
             record.silent = macs.silent.keys().copied().collect();
             let never_answered = macs.silent.iter().filter(|(_, path)| path.answers == 0);
             record.never_answered = never_answered.map(|(mac, _)| *mac).collect();
-            // Overruling an announcement could send a database's writes to its former primary.
-            record.previous = macs.previous.filter(|previous| {
-                let announcements = self
-                    .claims(address)
-                    .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)));
-                self.is_next_hop(address)
-                    || announcements.max().is_none_or(|(_, mac)| mac == *previous)
-            });
+            record.previous = macs.previous;
 
             // The MACs that the routers send to, and how many packets went unanswered.
             let rows = rows.into_iter().flat_map(|rows| rows.macs(address));

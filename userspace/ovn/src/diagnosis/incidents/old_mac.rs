@@ -75,21 +75,23 @@ impl Inspection<'_> {
             return None;
         }
 
-        // Traffic overrules ARP and NDP: if one MAC serves, one that loses packets is the old one.
+        // If one MAC serves, one that loses packets is the old one, unless it was announced last.
         let macs = LazyCell::new(|| self.serving_macs(address, bindings, traffic));
         let is_dead = |other: Mac| {
-            !macs.serving.is_empty() && macs.losing(self.now.at).any(|(mac, _)| mac == other)
+            !macs.serving.is_empty()
+                && self.announced_mac(address) != Some(other)
+                && macs.losing(self.now.at).any(|(mac, _)| mac == other)
         };
         let mac = if neighbour.claims.len() > 1 && is_dead(holder.mac) {
-            *macs.serving.keys().next()?
+            *macs.serving.first()?
         } else {
             holder.mac
         };
         // Packets from a next hop do not prove that it forwards ours, if SYNs or pings are lost.
         let serves = |other: Mac| {
-            macs.serving
-                .get(&other)
-                .is_some_and(|at| *at > changed_at || macs.silent.contains_key(&holder.mac))
+            macs.serving.contains(&other)
+                && (!self.is_unused((address, other), changed_at, traffic)
+                    || macs.silent.contains_key(&holder.mac))
                 && self.lost_attempts(address, other).next().is_none()
         };
         let has_served = |other: Mac| macs.previous == Some(other);

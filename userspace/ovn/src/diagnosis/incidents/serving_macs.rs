@@ -1,4 +1,5 @@
-//! Tells which of an address's MACs serve it, that is, answer the node's IP traffic.
+//! Tells the operator which of an address's MACs serve it, that is, answer the node's IP traffic.
+//! Only the neighbour table chooses a MAC.
 //!
 //! An ARP reply or NA only proves that a MAC is there: a former holder of the address may still
 //! send it.
@@ -19,8 +20,11 @@ use crate::{
 
 /// Unanswered packets that span less than this many ms may still get their answer.
 const IN_FLIGHT_MS: u64 = 500;
-/// A MAC is silent once its unanswered packets span this many ms, as three pings do.
-const SILENT_MS: u64 = 1_900;
+/// A MAC is silent once its unanswered packets span this many ms, which is a second less a tick of
+/// the eBPF program.
+const SILENT_MS: u64 = 900;
+/// Packets are still being sent if the last one is less than this many ms old.
+const SENDING_MS: u64 = 1_900;
 /// A loss must last this many ms for an incident.
 const LOSS_MS: u64 = 5_000;
 /// Packets that are less than this many ms apart count as simultaneous.
@@ -31,8 +35,8 @@ const VALID_MS: u64 = 60_000;
 /// What the node's IP traffic shows about the MACs of one address.
 #[derive(Debug, Default)]
 pub(super) struct ServingMacs {
-    /// The MACs in use that answer, each with the time of its last answered packet.
-    pub(super) serving: BTreeMap<Mac, Millis>,
+    /// The MACs in use whose traffic is answered.
+    pub(super) serving: BTreeSet<Mac>,
     /// The MACs from which nothing comes back.
     pub(super) silent: BTreeMap<Mac, Traffic>,
     /// If no MAC serves: the one that did until the traffic went to a silent MAC.
@@ -54,7 +58,7 @@ impl ServingMacs {
             None if self.serving.is_empty() => return String::new(),
             None => format!(
                 "; this node's traffic is served by {}",
-                names(self.serving.keys())
+                names(&self.serving)
             ),
         };
         if self.silent.is_empty() {
@@ -73,8 +77,12 @@ pub(super) fn silence_ms(path: &Traffic) -> u64 {
         .map_or(0, |since| path.sent_at.since(since))
 }
 
+const fn is_sending(path: &Traffic, now: Millis) -> bool {
+    now.since(path.sent_at) < SENDING_MS
+}
+
 fn is_losing(path: &Traffic, now: Millis) -> bool {
-    silence_ms(path) >= LOSS_MS && now.since(path.sent_at) < SILENT_MS
+    silence_ms(path) >= LOSS_MS && is_sending(path, now)
 }
 
 /// Returns when a packet on the path was last answered, unless later ones were not.
@@ -119,18 +127,8 @@ impl Inspection<'_> {
         };
 
         for (&mac, path) in &paths {
-            if let Some(at) = last_answered(path) {
-                let has_since_moved = || {
-                    self.claims(address)
-                        .any(|claim| claim.mac != mac && claim.last_announcement() > Some(at))
-                };
-                if now.since(at) < SILENT_MS
-                    || (in_use.contains(&mac)
-                        && last_sent.since(at) < RECENT_MS
-                        && !has_since_moved())
-                {
-                    result.serving.insert(mac, at);
-                }
+            if path.is_answered(now) && (in_use.contains(&mac) || is_sending(path, now)) {
+                result.serving.insert(mac);
             }
         }
         for (&mac, path) in &paths {
@@ -142,7 +140,7 @@ impl Inspection<'_> {
                 traffic
                     .indirect_answer((destination, mac))
                     .is_some_and(|(at, sender)| {
-                        path.sent_at.since(at) < VALID_MS && !result.serving.contains_key(&sender)
+                        path.sent_at.since(at) < VALID_MS && !result.serving.contains(&sender)
                     });
             let may_only_receive =
                 path.answers == 0 && (is_virtual_mac(mac) || self.shares_address(address, mac));
@@ -222,19 +220,22 @@ impl Inspection<'_> {
                 .all(|mac| self.is_forwarding((address, *mac), since, traffic))
     }
 
-    /// Whether two-way traffic through a next hop went from `previous` straight to the path
-    /// `silent`, and has been unanswered since.
-    pub(super) fn has_lost_routed_traffic(
+    /// Whether two-way traffic for a neighbour, or through a next hop, went from `previous` straight
+    /// to the path `silent`, and has been unanswered since.
+    pub(super) fn has_lost_traffic(
         &self,
-        (hop, previous): (IpAddr, Mac),
+        (address, previous): (IpAddr, Mac),
         silent: &Traffic,
         traffic: &IpTraffic<'_>,
     ) -> bool {
         let now = self.now.at;
-        let before = traffic
-            .on((all_remote(hop), previous))
-            .filter(|_| self.is_next_hop(hop));
-        before
+        let destination = if self.is_next_hop(address) {
+            all_remote(address)
+        } else {
+            address
+        };
+        traffic
+            .on((destination, previous))
             .zip(silent.silent_since)
             .is_some_and(|(before, silent_since)| {
                 // With asymmetric routes, the answers still come from the previous MAC.
@@ -258,6 +259,14 @@ impl Inspection<'_> {
         self.neighbour(address)
             .into_iter()
             .flat_map(|neighbour| &neighbour.claims)
+    }
+
+    /// Returns the MAC that has announced `address` last.
+    pub(super) fn announced_mac(&self, address: IpAddr) -> Option<Mac> {
+        let announcements = self
+            .claims(address)
+            .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)));
+        announcements.max().map(|(_, mac)| mac)
     }
 
     /// Whether `mac` has sent an ARP reply or NA for `address` since it last answered a packet.

@@ -133,7 +133,16 @@ impl Inspection<'_> {
                 continue;
             }
             let macs = self.serving_macs(address, rows.as_ref(), traffic);
-            let Some(previous) = macs.previous else {
+            // Routers that have missed the announcement of a silent MAC may still use the previous one.
+            let is_announced_silent = self
+                .announced_mac(address)
+                .is_some_and(|mac| macs.silent.contains_key(&mac));
+            let still_serving = macs
+                .serving
+                .first()
+                .copied()
+                .filter(|_| is_announced_silent);
+            let Some(previous) = macs.previous.or(still_serving) else {
                 continue;
             };
             let changed_at = neighbour.changed.unwrap_or_default();
@@ -143,7 +152,8 @@ impl Inspection<'_> {
                 (has_lost_attempts && self.replier_displaced_by(address, mac).is_none())
                     || (!has_lost_attempts
                         && self.has_lasted(changed_at, MIN_SPAN_MS)
-                        && self.has_lost_routed_traffic((address, previous), path, traffic))
+                        && (self.is_next_hop(address) || self.still_replies(address, mac, path))
+                        && self.has_lost_traffic((address, previous), path, traffic))
                     || (macs.losing(self.now.at).any(|(losing, _)| losing == mac)
                         && self.still_replies(address, mac, path)
                         && self.has_lasted(changed_at, MIN_SPAN_MS))
@@ -187,9 +197,9 @@ impl Inspection<'_> {
                 format!("this node cannot reach {address}")
             },
             advice: format!(
-                "look up {mac} in the switch. If that host should have {address}, find out why it \
-                 drops the traffic. Otherwise remove the address from it, and announce the \
-                 address from its owner ({})",
+                "look up {mac} in the switch: routers keep that MAC for as long as it replies. If \
+                 that host should have {address}, find out why it drops the traffic. Otherwise \
+                 remove the address from it, and announce the address from its owner ({})",
                 advice::announce_command(address)
             ),
             ..self.new_diagnosis(Cause::SilentHost, address)

@@ -1,4 +1,4 @@
-//! Tests that IP traffic decides which of two replying MACs is right.
+//! Tests that incidents say which of two replying MACs answers the IP traffic.
 
 use super::*;
 use crate::diagnosis::evidence::all_remote;
@@ -141,9 +141,49 @@ fn announced_mac_that_has_never_answered_needs_lost_attempts_or_lost_egress() {
                 segment.only_figures(Cause::SilentHost).previous_mac,
                 Some(previous)
             );
-            let may_go_back = segment.neighbour_record(address).previous.is_some();
-            assert_eq!(may_go_back, NEXT_HOPS.contains(&address));
+            assert_eq!(segment.neighbour_record(address).previous, Some(previous));
         }
+    }
+}
+
+#[test]
+fn announced_mac_that_replies_and_serves_nothing_is_named_with_the_former_one() {
+    for address in ADDRESSES {
+        let mut segment = Segment::served_by(address, MAC_A);
+        segment.move_to(address, MAC_B, ALL_ROUTERS);
+        segment.send_packets(address, &[(MAC_B, false)], 1);
+        segment.request_answered_by(address, &[MAC_B]);
+        segment.send_packets(address, &[(MAC_B, false)], 4);
+        let figures = segment.only_figures(Cause::SilentHost);
+        assert_eq!(
+            (figures.macs[0], figures.previous_mac),
+            (MAC_B, Some(MAC_A))
+        );
+        assert!(
+            segment
+                .first_open()
+                .advice
+                .starts_with(&format!("look up {MAC_B}"))
+        );
+    }
+}
+
+#[test]
+fn announced_mac_is_not_called_old_while_a_former_holder_serves() {
+    for address in ADDRESSES {
+        let mut segment = Segment::served_by(address, MAC_B);
+        segment.move_to(address, MAC_A, ALL_ROUTERS);
+        segment.send_packets(address, &[(MAC_A, true)], 10);
+        segment.move_to(address, MAC_B, SOURCE_ONLY);
+        let split = [(MAC_A, true), (MAC_B, false)];
+        segment.send_packets(address, &split, 1);
+        segment.request_answered_by(address, &[MAC_B]);
+        segment.send_packets(address, &split, 5);
+        let figures = segment.only_figures(Cause::SilentHost);
+        assert_eq!(
+            (figures.macs[0], figures.previous_mac),
+            (MAC_B, Some(MAC_A))
+        );
     }
 }
 
