@@ -246,6 +246,21 @@ fn former_holder_that_still_replies_costs_the_host_nothing() {
     assert_cases_pass(Release::Master, &[Mode::Auto, Mode::Heal], &[case]);
 }
 
+#[test]
+fn start_after_a_missed_announcement_spreads_no_former_holder() {
+    assert_no_regression(&[
+        "move a4 h1; ping a4 0-3,host; share a4 h2; hang a4 h1; miss a4 h2 0; agent start; \
+         talk a4 1-3 5",
+    ]);
+}
+
+#[test]
+fn rare_sender_loses_only_its_first_packet_to_a_replaced_server() {
+    assert_no_regression(&[
+        "agent start; move a6 h1; ping a6 0; wait 3; move a6 h2; age a6 1; query a6 1 3",
+    ]);
+}
+
 /// The agent reads the eBPF counters every 2 s, and finds the hung MAC's reply to its own probe there.
 #[test]
 fn static_bindings_do_not_return_to_a_hung_mac() {

@@ -12,6 +12,8 @@ use crate::twins::history::{Address, FrameKind, MacKind, Networks, Owner, Refusa
 const SHORT_TALK_SECONDS: u8 = 3;
 /// Long enough for a next hop's routine probe.
 const LONG_TALK_SECONDS: u8 = 12;
+/// How long nobody uses a server before it is replaced.
+const IDLE_SECONDS: u8 = 3;
 /// The first query may be lost, and the second must not be.
 const QUERIES: u8 = 2;
 
@@ -36,6 +38,7 @@ impl Generator {
         self.push(Step::Move(address, first));
         self.push(Step::Send(address, first.host, FrameKind::Announcement));
         self.push(Step::Ping(address, [SOURCE].into(), ONE_CONNECTION));
+        self.push(Step::Wait(IDLE_SECONDS));
         let second = Owner::with_defaults(self.other_host(address));
         self.push(Step::Move(address, second));
         let udn = self.rng.u8(1..=self.udns);
