@@ -127,7 +127,8 @@ impl Inspection<'_> {
         };
 
         for (&mac, path) in &paths {
-            if path.is_answered(now) && (in_use.contains(&mac) || is_sending(path, now)) {
+            // Traffic that has stopped is judged as it was at its last packet.
+            if path.is_answered(last_sent) && (in_use.contains(&mac) || is_sending(path, now)) {
                 result.serving.insert(mac);
             }
         }
