@@ -4,6 +4,10 @@ use core::net::{IpAddr, Ipv6Addr};
 
 use crate::{Frame, Kind, ParsedHeaders, ethernet, wire};
 
+/// The offset of an NA's flags, and the Override flag among them (RFC 4861, 4.4).
+const NA_FLAGS: usize = 4;
+const NA_OVERRIDE: u8 = 0x20;
+
 /// The claimed sender of an ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
@@ -133,6 +137,17 @@ impl ParsedHeaders {
             mac,
             act: role,
         })
+    }
+
+    /// Whether the frame is an NA without the Override flag, as a proxy sends (RFC 4861, 7.2.8).
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn lacks_override<F: Frame>(&self, frame: &F) -> bool {
+        self.kind == Kind::NeighborAdvertisement
+            && frame
+                .load_computed(self.message_offset + NA_FLAGS)
+                .is_some_and(|[flags]| flags & NA_OVERRIDE == 0)
     }
 
     #[inline(always)]

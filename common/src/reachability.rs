@@ -326,6 +326,8 @@ impl Report {
     pub const REPLY: u64 = 2;
     /// A gratuitous ARP or multicast NA mapped an address in [`PROBED`] to `mac`.
     pub const ANNOUNCEMENT: u64 = 3;
+    /// Takes the place of [`Self::REPLY`] for an NA without the Override flag.
+    pub const REPLY_WITHOUT_OVERRIDE: u64 = 4;
 }
 
 /// The addresses of an IP packet.

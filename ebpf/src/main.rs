@@ -321,7 +321,8 @@ fn note_sender<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<bo
         }
     } else if is_uplink() {
         if scratch.vlan() == gateway_vlan {
-            reachability::note_reply(scratch.verdict()?.kind, &scratch.sender());
+            let lacks_override = scratch.headers()?.lacks_override(&frame);
+            reachability::note_reply(scratch.verdict()?.kind, &scratch.sender(), lacks_override);
         }
         mac_changes::note_sender(
             context,

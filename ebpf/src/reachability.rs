@@ -205,8 +205,9 @@ pub fn is_replaced(address: [u8; 16], mac: [u8; 6]) -> bool {
 ///
 /// Returns `None` if nothing was reported.
 #[inline(always)]
-pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
+pub fn note_reply(kind: Kind, sender: &Sender, lacks_override: bool) -> Option<()> {
     let kind = match (kind, sender.act) {
+        (_, MessageRole::Answers) if lacks_override => Report::REPLY_WITHOUT_OVERRIDE,
         (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
         (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
         _ => return None,

@@ -232,13 +232,20 @@ impl Segment {
         Instant::now()
     }
 
-    /// Makes the switch a proxy for the IPv4 addresses of `set`, with [`OTHER_MAC`].
-    pub fn proxy_arp_for(&self, set: EgressIps) {
-        self.switch
-            .sysctl("net/ipv4/conf/all/forwarding", "1")
-            .unwrap();
+    /// Makes the switch an ARP and NDP proxy for the addresses of `set`, with [`OTHER_MAC`].
+    pub fn proxy_for(&self, set: EgressIps) {
+        for (key, value) in [
+            ("ipv4/conf/all/forwarding", "1"),
+            ("ipv6/conf/all/forwarding", "1"),
+            ("ipv6/conf/all/proxy_ndp", "1"),
+            // A delayed reply often comes too late to be taken for a server's.
+            ("ipv4/neigh/switch/proxy_delay", "0"),
+            ("ipv6/neigh/switch/proxy_delay", "0"),
+        ] {
+            self.switch.sysctl(&format!("net/{key}"), value).unwrap();
+        }
         let mut commands = "link add inner up type bridge\n".to_owned();
-        for ip in set.all().filter(IpAddr::is_ipv4) {
+        for ip in set.all() {
             commands += &format!("route add {ip} dev inner\nneigh add proxy {ip} dev switch\n");
         }
         self.switch.ip(&commands).unwrap();

@@ -45,6 +45,22 @@ fn target_is_extracted_only_from_requests() {
 }
 
 #[test]
+fn only_an_na_can_lack_the_override_flag() {
+    for tag in [UNTAGGED, VLAN_5_TAG] {
+        let lacks_override = |kind, flags| {
+            let mut packet = ndp(kind);
+            packet[wire::IPV6_HEADER + 4] = flags;
+            let frame = frame(tag, IPV6_TYPE, &packet);
+            let bytes = Bytes::from(&frame[..]);
+            ParsedHeaders::parse(&bytes).lacks_override(&bytes)
+        };
+        assert!(lacks_override(NA, 0xc0));
+        assert!(!lacks_override(NA, 0x60));
+        assert!(!lacks_override(NS, 0));
+    }
+}
+
+#[test]
 fn sender_matches_what_receiver_would_learn() {
     // The first byte shows whether the IPv6 source or the NDP target was reported.
     const SOURCE_PREFIX: u8 = 0xfd;

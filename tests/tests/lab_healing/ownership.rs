@@ -193,7 +193,7 @@ fn server_keeps_an_address_that_is_assigned_to_the_node_and_a_proxy_does_not() {
 
         let proxied = EgressIps(2);
         node.assign(proxied, &node.name);
-        segment.proxy_arp_for(proxied);
+        segment.proxy_for(proxied);
         segment.misdirect(proxied.all());
         node.configure(Some(proxied));
         assert_recovered(&node.rig, &streams, Instant::now());

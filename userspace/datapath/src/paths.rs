@@ -34,6 +34,8 @@ pub enum PathReport {
     UnansweredSource(IpAddr, (IpAddr, Mac)),
     /// A reply mapped a probed address to this MAC.
     Reply(IpAddr, Mac),
+    /// The same, but the reply is an NA without the Override flag.
+    ReplyWithoutOverride(IpAddr, Mac),
     /// An announcement mapped a probed address to this MAC.
     Announcement(IpAddr, Mac),
 }
@@ -207,6 +209,7 @@ fn decode(mut bytes: &[u8]) -> Option<PathReport> {
         Report::UNANSWERED => Some(PathReport::Unanswered(remote, mac)),
         Report::UNANSWERED_SOURCE => Some(PathReport::UnansweredSource(local, (remote, mac))),
         Report::REPLY => Some(PathReport::Reply(remote, mac)),
+        Report::REPLY_WITHOUT_OVERRIDE => Some(PathReport::ReplyWithoutOverride(remote, mac)),
         Report::ANNOUNCEMENT => Some(PathReport::Announcement(remote, mac)),
         _ => None,
     }

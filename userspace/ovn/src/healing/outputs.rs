@@ -44,7 +44,8 @@ pub enum Frame {
     /// An ARP request or NS for a local EgressIP, sent to all hosts.
     OwnerRequest(IpAddr),
     /// An ARP probe (RFC 5227) or NS for a local EgressIP, unicast to another host that has replied
-    /// for it. The ARP probe has no sender address, so a Linux proxy does not reply.
+    /// for it. The ARP probe has no sender address, so a Linux proxy does not reply. The NS keeps
+    /// its multicast IP destination, because Linux otherwise replies without the Override flag.
     OwnerProbe(IpAddr, Mac),
     /// A gratuitous ARP request or unsolicited NA for a local EgressIP.
     Announcement(IpAddr),

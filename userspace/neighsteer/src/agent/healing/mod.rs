@@ -129,10 +129,15 @@ impl Bridge {
                     healer.on_unanswered_source(local_ip, neighbour, &node_view, now);
                 }
                 // A switch with ARP suppression answers for our EgressIP with our MAC.
-                PathReport::Reply(_, mac) | PathReport::Announcement(_, mac)
+                PathReport::Reply(_, mac)
+                | PathReport::ReplyWithoutOverride(_, mac)
+                | PathReport::Announcement(_, mac)
                     if mac == group.bridge_mac => {}
                 PathReport::Reply(ip, mac) => {
                     healer.on_event(ip, Event::Reply(mac), &node_view, now)
+                }
+                PathReport::ReplyWithoutOverride(ip, mac) => {
+                    healer.on_reply_without_override(ip, mac, &node_view, now);
                 }
                 PathReport::Announcement(ip, mac) => {
                     healer.on_event(ip, Event::Claim(mac), &node_view, now);

@@ -8,7 +8,7 @@
 //! | LOOKUP | the address is assigned to another node or to none, or healing is off | STALE |
 //! | LOOKUP | the address is assigned to this node, or the cluster has not decided | PROBE |
 //! | PROBE | the address is assigned to this node, and a [server](super::server) may have replied | CONFIRM |
-//! | CONFIRM | that host replies to two probes | STALE |
+//! | CONFIRM | that host replies to two probes, and not as a proxy | STALE |
 //! | PROBE, CONFIRM | the requests time out | READY, or STALE if the cluster has not answered |
 //! | READY | ovnkube drops its announcements | BLOCKED, and afterwards DELAY |
 //! | READY | ovnkube does not | ANNOUNCE |

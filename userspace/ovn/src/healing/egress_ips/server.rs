@@ -4,6 +4,8 @@
 //! proxy, or from a switch on behalf of a MAC that is gone. The first is known by its MAC, and so is
 //! a next hop's proxy. Any other MAC is a server's if it also replies to [`Frame::OwnerProbe`].
 //!
+//! An NDP proxy replies to that probe too, but without the Override flag (RFC 4861, 7.2.8).
+//!
 //! [`Frame::OwnerProbe`]: crate::healing::Frame::OwnerProbe
 
 use std::mem;
@@ -57,6 +59,18 @@ impl Entry {
                 }
                 false
             }
+        }
+    }
+
+    /// Keeps a proxy's reply to the last probe from counting. A steering agent also gets that reply
+    /// as a packet-in without its flags, which may have been counted already or may still come.
+    pub(super) fn discount_replies(&mut self, mac: Mac) {
+        if matches!(self.state, State::Confirm { mac: probed, .. } if probed == mac) {
+            self.state = State::Confirm {
+                mac,
+                awaits_reply: false,
+                replies: 0,
+            };
         }
     }
 

@@ -224,6 +224,43 @@ fn proxys_reply_to_another_request_does_not_make_it_a_server() {
 }
 
 #[test]
+fn replies_to_the_probes_stop_a_repair_only_with_the_override_flag() {
+    const OVERRIDE: bool = true;
+    // Each probe's reply as the healer gets it. A steering agent also gets a packet-in, which looks
+    // like a reply with the flag, before or after the eBPF program's report.
+    for (copies, is_server) in [
+        (&[!OVERRIDE][..], false),
+        (&[OVERRIDE, !OVERRIDE], false),
+        (&[!OVERRIDE, OVERRIDE], false),
+        (&[OVERRIDE], true),
+        (&[OVERRIDE, OVERRIDE], true),
+    ] {
+        let mut world = world_with_repliers(&[OTHER_PROXY]);
+        let end = world.now.after(4_000);
+        let mut answered = 0;
+        while world.now < end {
+            world.step();
+            let probe = Frame::OwnerProbe(EGRESS_IP, PROXY_MAC);
+            let probes = world.frames().into_iter().filter(|frame| *frame == probe);
+            if probes.count() == answered {
+                continue;
+            }
+            answered += 1;
+            let (healer, node, now) = (&mut world.healer, &world.node, world.now);
+            for &has_override in copies {
+                if has_override {
+                    healer.on_event(EGRESS_IP, Event::Reply(PROXY_MAC), node, now);
+                } else {
+                    healer.on_reply_without_override(EGRESS_IP, PROXY_MAC, node, now);
+                }
+            }
+        }
+        assert!(answered >= 2, "{copies:?}");
+        assert_eq!(announcement_count(&world) == 0, is_server, "{copies:?}");
+    }
+}
+
+#[test]
 fn server_that_only_replies_keeps_an_assigned_address_and_is_named() {
     for hosts in [
         &[SERVER][..],
