@@ -6,6 +6,7 @@ mod egress_ips;
 mod failovers;
 mod faults;
 mod healthy;
+mod linux_model;
 mod lookups;
 mod no_harm;
 mod ownership;
