@@ -184,14 +184,6 @@ impl PathSlot {
     pub const fn ends_pause(&self, now: u32) -> bool {
         self.silent_since <= self.answered && now >= self.answered.wrapping_add(PAUSE_TICKS)
     }
-
-    /// Whether repeated packets have had no answer, and not only the first after a pause.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_silent(&self) -> bool {
-        self.silent_since > self.answered
-            && self.sent >= self.silent_since.wrapping_add(FIRST_REPORT_TICKS)
-    }
 }
 
 /// The slots of the paths that share an index in [`PATHS`].
@@ -318,7 +310,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Traffic sent to `remote` via `mac` is unanswered, or has just resumed after a pause.
+    /// Traffic sent to `remote` via `mac` is unanswered, or has just begun or resumed.
     pub const UNANSWERED: u64 = 0;
     /// Traffic sent from `local` is unanswered.
     pub const UNANSWERED_SOURCE: u64 = 1;
@@ -328,6 +320,8 @@ impl Report {
     pub const ANNOUNCEMENT: u64 = 3;
     /// Takes the place of [`Self::REPLY`] for an NA without the Override flag.
     pub const REPLY_WITHOUT_OVERRIDE: u64 = 4;
+    /// An ARP request or NS for the node's address mapped an address in [`PROBED`] to `mac`.
+    pub const REQUEST_FOR_NODE: u64 = 5;
 }
 
 /// The addresses of an IP packet.

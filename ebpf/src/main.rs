@@ -322,7 +322,10 @@ fn note_sender<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<bo
     } else if is_uplink() {
         if scratch.vlan() == gateway_vlan {
             let lacks_override = scratch.headers()?.lacks_override(&frame);
-            reachability::note_reply(scratch.verdict()?.kind, &scratch.sender(), lacks_override);
+            let target = scratch.headers()?.target_bytes(&frame);
+            let asks_for_node = target.is_some_and(reachability::is_node_address);
+            let kind = scratch.verdict()?.kind;
+            reachability::note_reply(kind, &scratch.sender(), lacks_override, asks_for_node);
         }
         mac_changes::note_sender(
             context,

@@ -145,7 +145,7 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
 }
 
 /// Records a packet on a path, and queues `report` if the path is unanswered. If `reports_first`
-/// agrees, the first packet after a pause is reported too. Returns whether the packet was sent on a
+/// agrees, the path's first packet and the first after a pause are reported too. Returns whether the packet was sent on a
 /// path without a slot.
 #[inline(always)]
 fn note_path(
@@ -169,7 +169,10 @@ fn note_path(
     let slot = set.find(key.id);
     let is_new = slot.is_none();
     let ends_pause = slot.is_some_and(|slot| slot.ends_pause(now));
-    if set.note_sent(key.id, role == PacketRole::Attempt, now) || (ends_pause && reports_first()) {
+    let is_unanswered = set.note_sent(key.id, role == PacketRole::Attempt, now);
+    // A path that finds no free slot is new with each packet.
+    let is_first = ends_pause || (is_new && set.find(key.id).is_some());
+    if is_unanswered || (is_first && reports_first()) {
         queue_report(report, Room::Half);
     }
     is_new
@@ -200,16 +203,32 @@ pub fn is_replaced(address: [u8; 16], mac: [u8; 6]) -> bool {
     probed_mac == Some(mac_number(mac) | REPLACED)
 }
 
-/// Reports a reply or announcement for an address that the agent is probing. The frame must be
-/// valid and received on the uplink, on the gateway VLAN.
+/// Whether `target` is the node's address.
+#[inline(always)]
+pub fn is_node_address(target: [u8; 16]) -> bool {
+    let [high, low] = address(target);
+    let is_node = |node: &[u64; 2]| (high ^ node[0]) | (low ^ node[1]) == 0;
+    PATH_SCOPE
+        .get(0)
+        .is_some_and(|scope| is_node(&scope.ipv4.node) || is_node(&scope.ipv6.node))
+}
+
+/// Reports a reply, an announcement or a request for the node from an address that the agent is
+/// probing. The frame must be valid and received on the uplink, on the gateway VLAN.
 ///
 /// Returns `None` if nothing was reported.
 #[inline(always)]
-pub fn note_reply(kind: Kind, sender: &Sender, lacks_override: bool) -> Option<()> {
+pub fn note_reply(
+    kind: Kind,
+    sender: &Sender,
+    lacks_override: bool,
+    asks_for_node: bool,
+) -> Option<()> {
     let kind = match (kind, sender.act) {
         (_, MessageRole::Answers) if lacks_override => Report::REPLY_WITHOUT_OVERRIDE,
         (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
         (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
+        _ if asks_for_node => Report::REQUEST_FOR_NODE,
         _ => return None,
     };
     // SAFETY: map values remain valid while the program runs.

@@ -41,9 +41,8 @@ fn only_the_first_packet_after_an_answered_exchange_and_a_pause_ends_it() {
         set.note_received(PATH, now);
     }
     assert!(send_after_pause(&mut set, 195));
-    for (now, is_silent) in [(195, false), (196, false), (270, true), (1_200, true)] {
+    for now in [195, 196, 270, 1_200] {
         assert!(!send_after_pause(&mut set, now));
-        assert_eq!(set.find(PATH).unwrap().is_silent(), is_silent);
     }
 }
 

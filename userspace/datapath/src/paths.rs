@@ -38,6 +38,8 @@ pub enum PathReport {
     ReplyWithoutOverride(IpAddr, Mac),
     /// An announcement mapped a probed address to this MAC.
     Announcement(IpAddr, Mac),
+    /// A request for the node's address mapped a probed address to this MAC.
+    RequestForNode(IpAddr, Mac),
 }
 
 /// Handles to an uplink's reachability maps. There must be only one reader at a time.
@@ -210,6 +212,7 @@ fn decode(mut bytes: &[u8]) -> Option<PathReport> {
         Report::UNANSWERED_SOURCE => Some(PathReport::UnansweredSource(local, (remote, mac))),
         Report::REPLY => Some(PathReport::Reply(remote, mac)),
         Report::REPLY_WITHOUT_OVERRIDE => Some(PathReport::ReplyWithoutOverride(remote, mac)),
+        Report::REQUEST_FOR_NODE => Some(PathReport::RequestForNode(remote, mac)),
         Report::ANNOUNCEMENT => Some(PathReport::Announcement(remote, mac)),
         _ => None,
     }

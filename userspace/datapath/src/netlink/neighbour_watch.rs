@@ -34,7 +34,8 @@ const MAX_NOTIFICATION_BYTES: usize = 1_024;
 /// The longest pause before a new subscription after an error.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-type Entries = BTreeMap<IpAddr, Mac>;
+/// Each address's MAC, and since when the entry is known to have that MAC.
+type Entries = BTreeMap<IpAddr, (Mac, Instant)>;
 
 /// Keeps the entries that the kernel has learnt on `interface` in `entries`, until all receivers are
 /// dropped. The copy is empty while the entries cannot be read.
@@ -64,7 +65,14 @@ async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::R
     bind(socket.as_raw_fd(), &NetlinkAddr::new(0, NEIGHBOUR_GROUP))?;
     let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
     let name = Arc::clone(interface);
-    entries.send_replace(spawn_blocking(move || neighbours_in_states(&name, LEARNT)).await??);
+    let listed = spawn_blocking(move || neighbours_in_states(&name, LEARNT)).await??;
+    let now = Instant::now();
+    entries.send_replace(
+        listed
+            .into_iter()
+            .map(|(address, mac)| (address, (mac, now)))
+            .collect(),
+    );
 
     let mut buffer = [0; MAX_NOTIFICATION_BYTES];
     loop {
@@ -81,10 +89,11 @@ async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::R
                 && let Some((address, mac)) = parse_entry(body, index, LEARNT)
             {
                 entries.send_modify(|entries| {
-                    match mac.filter(|_| kind == NEW_NEIGHBOUR) {
-                        Some(mac) => entries.insert(address, mac),
-                        None => entries.remove(&address),
-                    };
+                    let old = entries.remove(&address);
+                    if let Some(mac) = mac.filter(|_| kind == NEW_NEIGHBOUR) {
+                        let unchanged = old.filter(|(old_mac, _)| *old_mac == mac);
+                        entries.insert(address, unchanged.unwrap_or_else(|| (mac, Instant::now())));
+                    }
                 });
             }
         }

@@ -59,6 +59,12 @@ impl Clock {
         }
     }
 
+    /// Converts an `Instant` to a monotonic time of this clock.
+    pub(crate) fn time_of(&self, instant: Instant) -> Millis {
+        let elapsed = instant.saturating_duration_since(self.started).as_millis();
+        Millis(self.started_ms).after(u64::try_from(elapsed).unwrap_or(u64::MAX))
+    }
+
     /// Converts a monotonic time of this clock to an `Instant`.
     #[must_use]
     pub fn instant(&self, at: Millis) -> Instant {

@@ -4,9 +4,10 @@
 use std::net::IpAddr;
 
 use super::{
-    Class, Event, REPLY_WINDOW_MS, Stray, View,
-    ranking::{Candidates, Evidence},
-    replaced::Replaced,
+    candidates::{Announcements, Candidates},
+    inputs::{Event, Stray, View},
+    outputs::{Class, REPLY_WINDOW_MS},
+    replaced::{Replaced, SHORT_ABSENCE_MS},
     states::State,
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
@@ -20,10 +21,6 @@ pub(super) const RECENT_MS: u64 = 10_000;
 pub(super) const MIN_PAUSE_MS: u64 = 1_000;
 /// The longest such pause.
 pub(super) const MAX_PAUSE_MS: u64 = 30_000;
-/// The pause between checks of a neighbour whose checks disturb the routers' rows.
-pub(super) const DISTURBING_PAUSE_MS: u64 = 60_000;
-/// How long the view may take to show a frame's MAC in the host's entry.
-const HOST_ENTRY_LAG_MS: u64 = 400;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Entry {
@@ -40,35 +37,22 @@ pub(super) struct Entry {
     pub(super) claimed_at: Option<Millis>,
     /// The earliest time at which a new claim to a node's address may be verified.
     pub(super) verify_at: Millis,
-    /// The last announcement or request that the host has learnt from, and when it came.
-    pub(super) host_frame: Option<(Event, Millis)>,
-    /// The sender of the last such frame that the source learns from without steering too.
-    pub(super) source_frame: Option<(Mac, Millis)>,
-    /// The sender of the last such frame that the followers would learn from, until its trial.
-    pub(super) follower_frame: Option<(Mac, Millis)>,
-    /// The MAC that has had the last unicast probe, and when.
-    pub(super) asked: Option<(Mac, Millis)>,
+    pub(super) announcements: Announcements,
     pub(super) last_check: Option<LastCheck>,
     pub(super) outage: Option<Outage>,
     pub(super) replaced: Option<Replaced>,
-    /// When the leaky bucket of checks that have found no fault will be empty.
-    pub(super) bucket_empty_at: Millis,
-    /// The number of checks in a row that found no fault, but needed a request to all hosts or
-    /// involved a second MAC. Such a check can put a wrong MAC into rows for a moment.
-    pub(super) disturbing_checks: u8,
+    pub(super) pace: Pace,
 }
 
 /// The latest check that healing has started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastCheck {
     pub(super) mac: Mac,
+    /// The destination of the path whose traffic counts for `mac`.
+    pub(super) destination: IpAddr,
     pub(super) at: Millis,
     pub(super) class: Class,
-    /// The source's MAC, if a split resumes once `mac` has replied.
-    pub(super) split_mac: Option<Mac>,
     pub(super) candidates: Candidates,
-    /// The MAC that was asked in place of `mac`, and why.
-    pub(super) better: Option<(Mac, Evidence)>,
 }
 
 /// A checked MAC that has not replied yet.
@@ -79,6 +63,20 @@ pub(super) struct Outage {
     pub(super) since: Millis,
     /// When requests to all hosts last timed out.
     pub(super) failed_at: Option<Millis>,
+}
+
+/// What sets the pace of the probes for an address.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pace {
+    /// When the leaky bucket of checks that have found no fault will be empty.
+    pub(super) bucket_empty_at: Millis,
+    /// The number of checks in a row that found no fault, but needed a request to all hosts. Such a
+    /// check can put a proxy's MAC into rows for a moment.
+    pub(super) disturbing_checks: u8,
+    /// When a move last followed an announcement or a request.
+    pub(super) followed_at: Millis,
+    /// When a request was last sent in place of OVN's own probe.
+    pub(super) in_place_of_ovn_at: Millis,
 }
 
 impl Entry {
@@ -99,36 +97,44 @@ impl Entry {
         self.timer.into_iter().chain(replaced_due).min()
     }
 
+    /// The candidates of the last check.
+    pub(super) fn candidates(&self) -> Candidates {
+        self.last_check
+            .map(|check| check.candidates)
+            .unwrap_or_default()
+    }
+
     /// When the requests for `mac`'s address last timed out, if `mac` has not replied since.
     pub(super) fn failed_at(&self, mac: Mac) -> Option<Millis> {
         self.outage.filter(|outage| outage.mac == mac)?.failed_at
     }
 
-    /// Whether further checks would probably put a wrong MAC into rows for a moment. One such check
-    /// proves nothing, because lost probes also end in a request to all hosts.
-    pub(super) const fn is_disturbed_by_checks(&self) -> bool {
-        self.disturbing_checks >= 2
+    /// Whether the MAC that answered has stopped replying, and its successor `mac` answers nothing.
+    pub(super) fn lacks_owner(&self, mac: Mac, view: &impl View) -> bool {
+        self.replaced
+            .is_some_and(|replaced| replaced.has_silent_successor(mac, view))
     }
 
-    /// The MAC in the host's entry. The view lags behind a frame, and knows no entry on a DPU.
+    /// Whether a check of `mac` must ask all hosts, because `mac` may be a proxy's.
+    pub(super) fn must_resolve(&self, mac: Mac, view: &impl View, now: Millis) -> bool {
+        let records = self.replaced.zip(self.last_check);
+        self.lacks_owner(mac, view)
+            || records.is_some_and(|(replaced, check)| replaced.is_due_to_resolve(check.at, now))
+    }
+
+    /// The MAC in the host's entry, unless a stray reply has just put it there.
     pub(super) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
-        match self.host_frame {
-            Some((frame, at)) if now.since(at) < HOST_ENTRY_LAG_MS => frame.sender(),
-            Some((Event::Stray(mac, _), _)) => view.host_mac(ip).or(Some(mac)),
-            _ => view.host_mac(ip),
-        }
-    }
-
-    /// The sender of an announcement that the rows may not show yet.
-    pub(super) fn just_announced(&self, now: Millis) -> Option<Mac> {
-        match self.host_frame? {
-            (Event::Claim(mac), at) if now.since(at) < REPLY_WINDOW_MS => Some(mac),
-            _ => None,
-        }
+        let mac = self.announcements.host_mac(ip, view, now)?;
+        let is_stray_reply = matches!(
+            self.state,
+            State::Probing { rival, .. }
+                if rival.mac == mac && rival.frame <= Stray::EarlierReply
+        );
+        (!is_stray_reply || self.announcements.last_sender() == Some(mac)).then_some(mac)
     }
 
     /// Updates the records after `event` has led from `previous` to the current state.
-    pub(super) fn record(
+    pub(super) fn record_transition(
         &mut self,
         ip: IpAddr,
         previous: State,
@@ -138,18 +144,25 @@ impl Entry {
     ) {
         match (previous, self.state) {
             (_, State::Moved { old, new }) => {
-                (self.host_frame, self.source_frame) = (None, None);
-                self.follower_frame = None;
-                self.record_replaced(ip, (old, new), (previous, event), view, now);
+                let is_from_reply = self.is_move_from_reply(previous, event);
+                if is_from_reply {
+                    self.replaced = Some(self.replace(ip, (old, new), view, now));
+                } else {
+                    self.pace.followed_at = now;
+                    self.replaced
+                        .take_if(|replaced| !replaced.is_announced || replaced.mac == new);
+                }
             }
             // The check has found a real fault, so it does not count against later checks.
             (State::Moved { .. }, State::Stale) | (_, State::Failed { .. }) => {
-                self.bucket_empty_at = now;
-                self.disturbing_checks = 0;
+                (self.pace.bucket_empty_at, self.pace.disturbing_checks) = (now, 0);
             }
             // A proxy's late reply does not change that.
             (State::Moved { new, .. }, State::Probing { old, .. }) if old == new => {
-                self.disturbing_checks = 0;
+                self.pace.disturbing_checks = 0;
+            }
+            (State::Checking { .. }, _) if event.replier().is_some() => {
+                self.pace.disturbing_checks = 0;
             }
             _ => {}
         }
@@ -162,12 +175,15 @@ impl Entry {
             // The source may keep the claimant's MAC for this long.
             State::Disputed { .. } => self.keep_until(now.after(HISTORY_MS)),
             State::Probing { .. }
-            | State::Switching { .. }
+            | State::Checking { .. }
             | State::Resolving { .. }
             | State::Verifying { .. } => {}
             // A cancelled retry has not ended the outage.
             _ if event == Event::CheckCancelled => {
                 self.outage.take_if(|outage| outage.failed_at.is_none());
+                if let Some(check) = &mut self.last_check {
+                    check.candidates = Candidates::default();
+                }
             }
             _ => self.outage = None,
         }
@@ -178,49 +194,110 @@ impl Entry {
         }
     }
 
-    /// Updates the records for a frame or a timeout, even if the state is still `previous`.
-    pub(super) fn record_frame(&mut self, previous: State, event: Event, now: Millis) {
-        match (event, self.state) {
-            (Event::Claim(_) | Event::Stray(_, Stray::UnicastNs | Stray::LearntBySource), _) => {
-                self.host_frame = Some((event, now));
-                // This frame is newer than the late reply for which such a record is kept.
-                self.replaced
-                    .take_if(|replaced| replaced.until <= now.after(REPLY_WINDOW_MS));
+    /// Whether the new MAC of a move has only replied to a request to all hosts, as a proxy does.
+    fn is_move_from_reply(&self, previous: State, event: Event) -> bool {
+        match (previous, event) {
+            (State::Checking { .. }, _) => false,
+            (State::Resolving { .. } | State::Reachable { .. }, _)
+                if self.candidates().last_reply_wins =>
+            {
+                false
             }
-            (Event::Reply(_), State::Claimed { .. }) => self.host_frame = None,
-            _ => {}
+            (State::Verifying { claimant, .. }, _) => {
+                self.outage.is_some() && self.announcements.last_sender() != Some(claimant)
+            }
+            (_, Event::Stray(_, frame)) => frame <= Stray::EarlierReply,
+            (State::Probing { rival, .. }, _) => rival.frame <= Stray::EarlierReply,
+            _ => true,
         }
-        if let Event::Claim(mac) = event {
-            self.follower_frame = Some((mac, now));
-        }
-        if let Event::Claim(mac) | Event::Stray(mac, Stray::LearntBySource) = event {
-            self.source_frame = Some((mac, now));
-        } else if let (Event::Stray(_, Stray::UnicastNs), State::Stale) = (event, self.state) {
-            self.source_frame = None;
-        }
-        self.update_replaced(previous, event, now);
-        // All routers would have learnt from this frame without the agent too.
-        if let Event::Claim(mac) = event
-            && previous.check().is_none_or(|(old, _)| old != mac)
+    }
+
+    /// Returns the MAC to remember after `new` has replaced `old`.
+    fn replace(
+        &self,
+        ip: IpAddr,
+        (old, new): (Mac, Mac),
+        view: &impl View,
+        now: Millis,
+    ) -> Replaced {
+        // If `old` only stood in for an earlier MAC, that MAC may still come back.
+        if let Some(earlier) = self.replaced.filter(|earlier| earlier.mac != new)
+            && (now.since(earlier.at) < REPLY_WINDOW_MS || self.candidates().first().is_none())
         {
-            // Static bindings follow no claim, so a replaced claimant still needs its probes.
-            let is_node = matches!(self.state, State::Disputed { .. } | State::Verifying { .. });
-            self.replaced
-                .take_if(|replaced| !(is_node && replaced.has(mac)));
-            self.outage = None;
-            self.disturbing_checks = 0;
+            return Replaced {
+                successor_at: now,
+                ..earlier
+            };
         }
-        let Some(mac) = event.replier() else {
-            return;
-        };
-        if let Some(replaced) = &mut self.replaced {
-            replaced.stand_in.take_if(|(stand_in, _)| *stand_in == mac);
+        let destination = self.last_check.map_or(ip, |check| check.destination);
+        let has_answered = [old, new]
+            .into_iter()
+            .filter_map(|mac| view.traffic((destination, mac)))
+            .any(|traffic| traffic.answers > 0);
+        // A proxy would have replied during a long absence, and Linux would have given up `old`.
+        let is_given_up = self.outage.is_some_and(|outage| {
+            outage
+                .failed_at
+                .is_some_and(|at| at.since(outage.since) > SHORT_ABSENCE_MS)
+        });
+        Replaced {
+            mac: old,
+            is_announced: false,
+            until: now.after(if is_given_up {
+                REPLY_WINDOW_MS
+            } else {
+                HISTORY_MS
+            }),
+            at: now,
+            successor_at: now,
+            answered_path: has_answered.then_some(destination),
+            due: now.after(MIN_PAUSE_MS),
         }
-        self.asked.take_if(|(asked, _)| *asked == mac);
-        self.outage.take_if(|outage| outage.mac == mac);
-        let is_only_mac = |check: LastCheck| check.mac == mac && check.candidates.in_use.is_none();
-        if matches!(previous, State::Probing { .. }) && self.last_check.is_some_and(is_only_mac) {
-            self.disturbing_checks = 0;
+    }
+
+    /// Updates the records for a frame or a timeout, even if the state is still `previous`.
+    pub(super) fn record_event(
+        &mut self,
+        ip: IpAddr,
+        previous: State,
+        event: Event,
+        view: &impl View,
+        now: Millis,
+    ) {
+        self.announcements
+            .record(ip, event, previous.probed_mac(), view, now);
+        match event {
+            // All routers would have learnt from this frame without the agent too.
+            Event::Claim(mac) if previous.check().is_none_or(|(old, _)| old != mac) => {
+                // Static bindings follow no claim, so a replaced claimant still needs its probes.
+                let is_node = view.static_binding(ip).is_some();
+                self.replaced
+                    .take_if(|replaced| !(is_node && replaced.mac == mac));
+                self.outage = None;
+                self.pace.disturbing_checks = 0;
+            }
+            // Linux would go on probing the announced MAC for some seconds.
+            Event::Timeout(mac)
+                if matches!(previous, State::Checking { old, asked, .. } if asked == mac && old != mac)
+                    && self.candidates().first() == Some(mac) =>
+            {
+                self.replaced = Some(Replaced::announced(mac, now));
+            }
+            // A proxy sends no requests from the address.
+            Event::Stray(mac, Stray::UnicastNs | Stray::LearntBySource) => {
+                self.replaced.take_if(|replaced| replaced.mac != mac);
+            }
+            Event::Reply(mac) | Event::Stray(mac, Stray::Reply) => {
+                self.outage.take_if(|outage| outage.mac == mac);
+                if self
+                    .state
+                    .chosen_and_rejected()
+                    .is_some_and(|(chosen, _)| chosen == mac)
+                {
+                    self.replaced.take_if(|replaced| replaced.mac == mac);
+                }
+            }
+            _ => {}
         }
     }
 }

@@ -5,35 +5,40 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | `states` | the list of states |
-//! | `transitions` | the table of transitions |
-//! | `table` | applies events, and runs the timers |
-//! | `entry` | an address's state, and the records from which probes are scheduled |
-//! | `ranking` | which MAC to ask, and which to take |
-//! | `replaced` | when a replaced MAC is probed, and may come back |
-//! | `checks` | when healing probes a MAC, and how urgently |
-//! | `next_hops` | finds the next hops behind a MAC, and probes them periodically |
+//! | `checks` | starts, continues and cancels healing's checks, and runs the timers |
+//! | `table` | applies events, and reports what they change |
+//! | `schedule` | when an address is probed next, and how urgently |
+//! | `entry` | an address's state, and its records |
+//! | `transitions`, `states` | the table of transitions, and the list of states |
+//! | `candidates` | which MAC a check asks |
+//! | `replaced` | when a MAC that has stopped replying may come back |
+//! | `next_hops` | the next hops behind a MAC, and when each is due |
+//! | `outputs`, `inputs` | the types at the table's edge |
 //!
-//! An *answer* is IP return traffic, and a *reply* is an ARP reply or NA. Only a reply proves that
-//! a MAC is there, and only an answer proves that it serves.
+//! Each module uses only those below it.
+//!
+//! An *answer* is IP return traffic, and a *reply* is an ARP reply or NA. The routers end on the MAC
+//! that a Linux host would have: the announced one, for as long as it replies.
 
+mod candidates;
 mod checks;
 mod entry;
 mod inputs;
 mod next_hops;
 mod outputs;
-mod ranking;
 mod replaced;
+mod schedule;
 mod states;
 mod table;
 mod transitions;
 
+pub use self::{
+    candidates::MISSED_ANNOUNCEMENT_MS,
+    inputs::{Event, OtherClaim, Path, StaticBinding, Stray, Traffic, Trigger, View},
+    outputs::{Class, Decision, Move, Probe, Rank, Target, Update},
+    table::NeighbourTable,
+};
 pub(crate) use self::{
     inputs::end_of_delay,
     outputs::{FRAME_GAP_MS, REPLY_WINDOW_MS},
-};
-pub use self::{
-    inputs::{Event, OtherClaim, Path, StaticBinding, Stray, Traffic, View},
-    outputs::{Class, Decision, Move, Probe, Rank, Target, Trigger, Update},
-    table::NeighbourTable,
 };

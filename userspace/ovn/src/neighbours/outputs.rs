@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
-use super::Path;
+use super::inputs::Trigger;
 use crate::{base::time::Millis, ids::Mac};
 
 /// Minimum interval between frames, and the timeout of a probe whose MAC is probably dead.
@@ -10,7 +10,7 @@ pub(crate) const FRAME_GAP_MS: u64 = 100;
 /// Retransmission timeout for a MAC that probably works, which allows for slow hosts.
 pub(super) const SLOW_RETRANSMIT_MS: u64 = 400;
 /// Number of unicast probes sent to a MAC (RFC 4861, 10).
-pub(super) const MAX_UNICAST_SOLICIT: u8 = 3;
+const MAX_UNICAST_SOLICIT: u8 = 3;
 /// Window in which a reply is attributed to a preceding request. Linux delays proxy replies by up
 /// to 800 ms.
 pub(crate) const REPLY_WINDOW_MS: u64 = 2_000;
@@ -38,7 +38,7 @@ pub enum Update {
         /// The MAC that routers or caches may have instead.
         rejected: Mac,
     },
-    /// A MAC has stopped replying or serving, and another one has its address. Follows `Resolved`.
+    /// The routers must leave a MAC for another one. Follows `Resolved`.
     Moved(Move),
     /// The probes for a node's address have ended, with the MAC that replied, if any.
     Verified(IpAddr, Option<Mac>),
@@ -91,35 +91,15 @@ impl Decision {
     }
 }
 
-/// An address that has left a MAC which no longer replies or serves.
+/// An address that has left a MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
     pub(crate) ip: IpAddr,
     pub(crate) old_mac: Mac,
     pub(crate) new_mac: Mac,
     pub(crate) at: Millis,
-    /// When the first packet or probe went unanswered. `None` if healing had no part in the move.
+    /// When the first packet or probe went unanswered. `None` if no check has found a fault.
     pub(crate) silent_since: Option<Millis>,
-}
-
-/// What has caused a probe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trigger {
-    /// Two MACs may have the address.
-    Conflict,
-    /// The traffic on this path has had no answer since this time.
-    Silence(Path, Millis),
-    /// A next hop has not replied for its interval.
-    Interval,
-    /// The MAC was replaced, and may be back.
-    Replaced,
-}
-
-impl Trigger {
-    /// Whether the probe belongs to a check, in which requests to all hosts follow a timeout.
-    pub(crate) const fn is_check(self) -> bool {
-        matches!(self, Self::Silence(..) | Self::Interval)
-    }
 }
 
 /// The priority of a probe. `NextHop` and `Interrupted` go first, `Replaced` goes last, and the
@@ -138,7 +118,7 @@ pub enum Class {
     Periodic,
     /// The neighbour has sent little or no return traffic, or an earlier probe has failed.
     Routine,
-    /// A replaced MAC whose successor no traffic can judge.
+    /// A replaced MAC whose successor may well be right.
     Replaced,
 }
 

@@ -1,6 +1,9 @@
 //! The states of an address in the neighbour table.
 
-use super::{Decision, REPLY_WINDOW_MS, Stray, Trigger};
+use super::{
+    inputs::{Stray, Trigger},
+    outputs::{Decision, REPLY_WINDOW_MS},
+};
 use crate::{base::time::Millis, ids::Mac};
 
 /// How long OVN may take to write an earlier frame's MAC to the source's row.
@@ -34,19 +37,15 @@ pub(super) enum State {
     /// `ns_sender` is the sender of a later multicast NS, whose MAC OVN may immediately write to
     /// the source's row.
     Claimed { mac: Mac, ns_sender: Option<Mac> },
-    /// `old` gets unicast probes. With a `rival`, the followers are pinned to `old`.
-    Probing {
+    /// A stray frame has named `rival`, so `old` gets unicast probes. The followers are pinned to `old`.
+    Probing { old: Mac, rival: Rival },
+    /// Healing checks `old`, and it is the turn of the candidate `asked`. Followers that were `pinned`
+    /// to a MAC against a rival keep it meanwhile.
+    Checking {
         old: Mac,
+        asked: Mac,
         trigger: Trigger,
-        rival: Option<Rival>,
-    },
-    /// `new` ranks above `old`, so it gets the probes of `old`'s check. Followers that were `pinned`
-    /// to a MAC keep it meanwhile.
-    Switching {
-        old: Mac,
-        new: Mac,
-        trigger: Trigger,
-        pinned: Option<Mac>,
+        pinned: Option<(Mac, Rival)>,
     },
     /// The probes have had no reply, so requests go to all hosts. `replier` is the best MAC other than
     /// `old` that has replied to them.
@@ -60,7 +59,7 @@ pub(super) enum State {
     Reachable { mac: Mac, rejected: Option<Mac> },
     /// No host has replied. The routers keep `old`.
     Failed { old: Mac },
-    /// `old` has not replied or ranks lower, so all routers get `new`.
+    /// `old` has not replied, or Linux would have `new`, so all routers get `new`.
     Moved { old: Mac, new: Mac },
     /// All routers keep `mac` instead of the rival's.
     Kept { mac: Mac, rival: Rival },
@@ -86,18 +85,15 @@ impl State {
     pub(super) const fn decision(self) -> Option<Decision> {
         match self {
             Self::Claimed { mac, .. } | Self::Moved { new: mac, .. } => Some(Decision::Use(mac)),
-            Self::Probing {
-                old,
-                rival: Some(_),
-                ..
-            }
+            Self::Probing { old, .. }
             | Self::Resolving {
                 old,
                 replier: Some(_),
                 ..
             }
-            | Self::Switching {
-                pinned: Some(old), ..
+            | Self::Checking {
+                pinned: Some((old, _)),
+                ..
             } => Some(Decision::Pending(old)),
             Self::Kept { mac, .. }
             | Self::Reachable {
@@ -141,7 +137,7 @@ impl State {
     pub(super) const fn probed_mac(self) -> Option<Mac> {
         match self {
             Self::Probing { old: mac, .. }
-            | Self::Switching { new: mac, .. }
+            | Self::Checking { asked: mac, .. }
             | Self::Verifying { mac, .. } => Some(mac),
             Self::Resolving { replier: None, .. } => Some(Mac::BROADCAST),
             _ => None,
@@ -151,13 +147,9 @@ impl State {
     /// The MAC that healing is checking, and why.
     pub(super) const fn check(self) -> Option<(Mac, Trigger)> {
         match self {
-            Self::Probing {
-                trigger: Trigger::Conflict,
-                ..
-            } => None,
-            Self::Probing { old, trigger, .. }
-            | Self::Switching { old, trigger, .. }
-            | Self::Resolving { old, trigger, .. } => Some((old, trigger)),
+            Self::Checking { old, trigger, .. } | Self::Resolving { old, trigger, .. } => {
+                Some((old, trigger))
+            }
             _ => None,
         }
     }
@@ -181,7 +173,7 @@ impl State {
             Self::Kept { rival, .. } => rival.at.after(REJECTED_MAC_WRITE_MS),
             Self::Split { .. } => now.after(SPLIT_PROBE_INTERVAL_MS),
             Self::Disputed { due, .. } => due,
-            Self::Probing { rival: Some(_), .. } => now.after(TIMER_REPEAT_MS),
+            Self::Probing { .. } => now.after(TIMER_REPEAT_MS),
             Self::Resolving {
                 replier: Some(_), ..
             } => now.after(OLD_MAC_GRACE_MS),

@@ -1,14 +1,13 @@
-//! Applies events to the entries of the neighbour table, and runs their timers.
+//! Applies events to the entries of the neighbour table, and reports what they change.
 
 use std::{collections::BTreeMap, mem, net::IpAddr};
 
 use super::{
-    Class, Decision, Event, Move, Path, Probe, REPLY_WINDOW_MS, StaticBinding, Stray, Trigger,
-    Update, View,
-    checks::follow_up,
     entry::{Entry, RECENT_MS},
+    inputs::{Event, StaticBinding, Stray, View},
     next_hops::NextHops,
-    outputs::SLOW_RETRANSMIT_MS,
+    outputs::{Decision, Move, REPLY_WINDOW_MS, Update},
+    schedule::Schedule,
     states::{State, TIMER_REPEAT_MS},
     transitions::{self, Facts},
 };
@@ -29,14 +28,12 @@ const MAX_PINNED: usize = 4_096;
 #[derive(Clone, Debug, Default)]
 pub struct NeighbourTable {
     pub(super) entries: BTreeMap<IpAddr, Entry>,
-    timers: TimerQueue<IpAddr>,
+    pub(super) timers: TimerQueue<IpAddr>,
     /// The number of entries whose decision is pinned.
     pinned: usize,
     pub(super) next_hops: NextHops,
-    /// When an address last moved away from each MAC, within [`RECENT_MS`].
-    pub(super) left_at: BTreeMap<Mac, Millis>,
-    /// The interval between the probes of a next hop. `None` while healing is off.
-    pub(super) interval_ms: Option<u64>,
+    /// The address that last moved away from each MAC, and when, within [`RECENT_MS`].
+    pub(super) left_at: BTreeMap<Mac, (IpAddr, Millis)>,
     pub(super) updates: Vec<Update>,
 }
 
@@ -54,31 +51,42 @@ impl NeighbourTable {
         {
             return;
         }
-        let stored = self.entries.get(&ip).copied();
-        let mut entry = stored.unwrap_or_default();
+        let is_stored = self.entries.contains_key(&ip);
+        let mut entry = self.entry(ip);
         let previous = entry.state;
-        let mac = match (previous, previous.decision()) {
-            (_, Some(decision)) => Some(decision.follower_mac()),
-            (State::Reachable { mac, .. }, None) => Some(mac),
-            (_, None) => view.row_mac(ip, seen.sender()),
+        let (event, mac) = match undecided_frame(ip, previous, seen, view) {
+            Some((sender, other)) => (Event::Claim(sender), Some(other)),
+            None => {
+                let mac = match (previous, previous.decision()) {
+                    (_, Some(decision)) => Some(decision.follower_mac()),
+                    (State::Reachable { mac, .. }, None) => Some(mac),
+                    (_, None) => view.row_mac(ip, seen.sender()),
+                };
+                (self.classify(ip, &entry, seen, mac, view, now), mac)
+            }
         };
-        let event = self.classify(ip, &entry, seen, mac, view, now);
         let facts = self.facts(ip, &entry, event, mac, view, now);
 
-        if let Some(mac) = event.replier() {
-            self.on_reply(ip, mac, &entry, view, now);
+        // A reply to any request counts as the reply to our periodic probe.
+        if let Some(mac) = seen.replier().and(event.sender())
+            && self.next_hops.contains(ip)
+            && !matches!(previous, State::Moved { .. })
+            && (entry.last_check.is_none_or(|check| check.mac == mac)
+                || view.all_rows_have(ip, mac))
+        {
+            self.next_hops.postpone(ip, now);
         }
         match transitions::next(previous, event, &facts) {
             Some(next) => self.enter(ip, &mut entry, next, event, view, now),
             None if event == Event::Timer => {
                 entry.timer = Some(now.after(TIMER_REPEAT_MS));
-                self.request_probe(ip, &entry, now);
+                self.request_probe(ip, &entry, view, now);
             }
             // The next periodic probe must not overtake OVN's rows for an announcement.
-            None if stored.is_none() && self.is_next_hop(ip) => {
+            None if !is_stored && self.next_hops.contains(ip) => {
                 entry.keep_until(now.after(RECENT_MS));
             }
-            None if stored.is_none() => return,
+            None if !is_stored => return,
             None => {}
         }
         // With load sharing, `event` names the probed MAC and `seen` the MAC that has replied.
@@ -87,32 +95,8 @@ impl NeighbourTable {
         } else {
             event
         };
-        entry.record_frame(previous, frame, now);
-        if let (true, State::Kept { mac: back, rival }) = (facts.is_back, entry.state) {
-            let replaced = stored.and_then(|stored| stored.replaced);
-            entry.replaced = replaced.and_then(|replaced| {
-                replaced.after_return(
-                    ip,
-                    (back, rival.mac),
-                    self.next_hops.is_other_router(ip, rival.mac),
-                    view,
-                    now,
-                )
-            });
-        }
+        entry.record_event(ip, previous, frame, view, now);
         self.store(ip, entry);
-    }
-
-    /// Makes a reply to any request count as the reply to ours.
-    fn on_reply(&mut self, ip: IpAddr, mac: Mac, entry: &Entry, view: &impl View, now: Millis) {
-        let is_checked_mac = entry.last_check.is_none_or(|check| check.mac == mac);
-        if self.is_next_hop(ip) && (is_checked_mac || view.all_rows_have(ip, mac)) {
-            self.postpone_next_hop(ip, now);
-        }
-        // The probe of the source's MAC is the only one that does not end with a state.
-        if matches!(entry.state, State::Split { new, .. } if new == mac) {
-            self.updates.push(Update::Cancel((ip, mac)));
-        }
     }
 
     /// Returns the event as the transitions must see it. `mac` is the MAC that the followers use.
@@ -174,9 +158,8 @@ impl NeighbourTable {
             },
             _ => binding,
         });
-        let ranking = self.ranking(ip, entry, view, now);
+        let schedule = self.schedule(ip, *entry, view, now);
         let replier = event.replier();
-        let check = entry.last_check;
         Facts {
             now,
             elapsed_ms: now.since(entry.since),
@@ -187,31 +170,12 @@ impl NeighbourTable {
             // With static bindings, the source's row does not show which MAC the followers use.
             is_back: replier
                 .zip(binding.map(|binding| binding.mac).or(mac))
-                .is_some_and(|(replier, mac)| ranking.gives_back(replier, mac)),
-            is_asked: entry.asked.is_some_and(|(mac, at)| {
-                Some(mac) == replier && now.since(at) < SLOW_RETRANSMIT_MS
-            }),
-            is_preferred: check
+                .is_some_and(|(replier, mac)| schedule.gives_back(replier, mac)),
+            candidates: entry.candidates(),
+            is_preferred: replier
                 .zip(entry.state.best_replier())
-                .is_some_and(|(check, best)| {
-                    ranking.choose(check.candidates, best, replier).is_some()
-                }),
-            split_mac: check
-                .and_then(|check| check.split_mac)
-                .filter(|mac| entry.source_frame.is_none_or(|(last, _)| last == *mac)),
-            better_mac: check.and_then(|check| check.better).map(|(mac, _)| mac),
-            skips_unicast: match event {
-                Event::Check(mac, trigger) => {
-                    self.skips_unicast(ip, entry, mac, trigger, view, now)
-                }
-                _ => false,
-            },
-            lacks_owner: binding.is_some_and(|binding| {
-                binding.mac != binding.node_mac
-                    && view
-                        .traffic((ip, binding.mac))
-                        .is_some_and(|seen| seen.has_failed_since(Millis::default()))
-            }),
+                .is_some_and(|(mac, best)| schedule.prefers(mac, best)),
+            lacks_owner: binding.is_some_and(|binding| entry.lacks_owner(binding.mac, view)),
             binding,
             verify_at: entry.verify_at,
         }
@@ -231,7 +195,9 @@ impl NeighbourTable {
         entry.since = now;
         entry.timer = match next {
             // Without a mirror, nothing follows the decision after the last reply.
-            State::Kept { mac, .. } if !view.is_mirrored(ip, mac) && self.interval_ms.is_some() => {
+            State::Kept { mac, .. }
+                if !view.is_mirrored(ip, mac) && self.next_hops.interval_ms.is_some() =>
+            {
                 Some(now.after(REPLY_WINDOW_MS))
             }
             _ => next.timer(now),
@@ -244,19 +210,13 @@ impl NeighbourTable {
         {
             self.updates.push(Update::Cancel((ip, mac)));
         }
-        // The timeout of an earlier probe must not end the split.
-        if let State::Split { new, .. } = next
-            && entry.replaced.is_some_and(|replaced| replaced.has(new))
-        {
-            self.updates.push(Update::Cancel((ip, new)));
-        }
         let is_new_probe = match (previous, event) {
             // The first frame of this probe is being sent.
             (_, Event::Check(mac, _)) => next.probed_mac() != Some(mac),
             _ => previous.probed_mac() != next.probed_mac() || previous.check() != next.check(),
         };
         if is_new_probe {
-            self.request_probe(ip, entry, now);
+            self.request_probe(ip, entry, view, now);
         }
 
         match (previous, next) {
@@ -283,11 +243,11 @@ impl NeighbourTable {
             self.updates.push(Update::Resolved { ip, mac, rejected });
         }
         if let State::Moved { old, new } = next {
-            self.postpone_next_hop(ip, now);
+            self.next_hops.on_moved(ip, now);
             let outage = entry.outage.filter(|outage| outage.mac == old);
-            if outage.is_some() && !matches!(previous, State::Switching { .. }) {
-                self.left_at.retain(|_, at| now.since(*at) < RECENT_MS);
-                self.left_at.insert(old, now);
+            if outage.is_some() && !matches!(previous, State::Checking { .. }) {
+                self.left_at.retain(|_, (_, at)| now.since(*at) < RECENT_MS);
+                self.left_at.insert(old, (ip, now));
             }
             self.updates.push(Update::Moved(Move {
                 ip,
@@ -297,30 +257,34 @@ impl NeighbourTable {
                 silent_since: outage.map(|outage| outage.since),
             }));
         }
-        entry.record(ip, previous, event, view, now);
+        entry.record_transition(ip, previous, event, view, now);
     }
 
     /// Requests the probe that the entry's state waits for, if any.
-    fn request_probe(&mut self, ip: IpAddr, entry: &Entry, now: Millis) {
-        let conflict = |mac, class| Probe::new((ip, mac), Trigger::Conflict, class, now);
-        let probe = match entry.state {
-            State::Verifying { mac, .. } => conflict(mac, Class::NodeConflict),
-            State::Probing {
-                old,
-                trigger: Trigger::Conflict,
-                ..
-            } => conflict(old, Class::Conflict),
-            State::Resolving {
-                old,
-                trigger,
-                replier: None,
-            } => follow_up((ip, Mac::BROADCAST), entry, old, trigger, now),
-            State::Switching {
-                old, new, trigger, ..
-            } => follow_up((ip, new), entry, old, trigger, now),
-            _ => return,
-        };
-        self.updates.push(Update::Probe(probe));
+    fn request_probe(&mut self, ip: IpAddr, entry: &Entry, view: &impl View, now: Millis) {
+        let probe = self.schedule(ip, *entry, view, now).state_probe();
+        self.updates.extend(probe.map(Update::Probe));
+    }
+
+    pub(super) const fn schedule<'a, V>(
+        &'a self,
+        ip: IpAddr,
+        entry: Entry,
+        view: &'a V,
+        now: Millis,
+    ) -> Schedule<'a, V> {
+        Schedule {
+            ip,
+            entry,
+            next_hops: &self.next_hops,
+            view,
+            now,
+        }
+    }
+
+    /// Returns a copy of the entry for `ip`, or a new entry.
+    pub(super) fn entry(&self, ip: IpAddr) -> Entry {
+        self.entries.get(&ip).copied().unwrap_or_default()
     }
 
     /// Stores an entry, and sets its timer.
@@ -332,55 +296,25 @@ impl NeighbourTable {
         self.entries.insert(ip, entry);
     }
 
-    /// Runs the timers that are due.
-    pub fn poll(&mut self, view: &impl View, now: Millis) {
-        while let Some(ip) = self.timers.pop(now) {
-            let Some(mut entry) = self.entries.get(&ip).copied() else {
-                continue;
-            };
-            if entry.is_idle() && entry.expires_at <= now {
-                self.entries.remove(&ip);
-                continue;
-            }
-            self.probe_replaced_mac(ip, &mut entry, view, now);
-            self.store(ip, entry);
-            if entry.timer.is_some_and(|at| at <= now) {
-                self.on_event(ip, Event::Timer, view, now);
-            }
-        }
-        self.probe_next_hops(view, now);
-    }
-
-    /// Returns when to call [`poll`](Self::poll) next, or `None` if idle.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Millis> {
-        let next_hops = self.interval_ms.map(|_| self.next_hops.scan_at);
-        self.timers
-            .next_deadline()
-            .into_iter()
-            .chain(next_hops)
-            .min()
-    }
-
     /// Records a request that would not have been sent without the agent. Its replies are stray
     /// frames, because a proxy may reply too.
     pub fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
-        let mut entry = self.entries.get(&ip).copied().unwrap_or_default();
+        let mut entry = self.entry(ip);
         entry.requested_at = Some(now);
         entry.keep_until(now.after(REPLY_WINDOW_MS));
         self.store(ip, entry);
     }
 
-    /// Keeps `mac` against other replies to a follower's probe, unless it has stopped answering
-    /// traffic. Without steering, the replies to the host would refresh the row, and OVN would not probe.
-    pub(crate) fn on_follower_probe(&mut self, (ip, mac): Path, view: &impl View, now: Millis) {
-        let path = self.next_hops.deciding_path(ip, (ip, mac), view, now);
-        let has_stopped = view
-            .traffic(path)
-            .is_some_and(|seen| seen.answered_at.is_some_and(|at| seen.has_failed_since(at)));
-        if !has_stopped {
-            self.expect_replies(ip, now);
-        }
+    /// Returns the MAC that the host must keep for `ip`: the announced one, or else its own.
+    pub(crate) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
+        let entry = self.entry(ip);
+        let announced = entry.announcements.announced(ip, view, now);
+        announced.or_else(|| entry.host_mac(ip, view, now))
+    }
+
+    /// Whether `mac` has sent the last announcement or request for `ip`.
+    pub(crate) fn is_last_sender(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.entry(ip).announcements.last_sender() == Some(mac)
     }
 
     /// Forgets everything about `ip`, because its Node object has changed.
@@ -445,6 +379,24 @@ impl NeighbourTable {
                 _ => None,
             })
     }
+}
+
+/// Returns the sender of an announcement or a reply that decides between rows which the mirror has left alone, and
+/// another MAC of these rows.
+fn undecided_frame(ip: IpAddr, state: State, event: Event, view: &impl View) -> Option<(Mac, Mac)> {
+    let (State::Stale | State::Failed { .. }, Event::Claim(sender) | Event::Reply(sender)) =
+        (state, event)
+    else {
+        return None;
+    };
+    if !view.is_mirrored(ip, sender)
+        || view.static_binding(ip).is_some()
+        || view.all_rows_have(ip, sender)
+    {
+        return None;
+    }
+    let mut macs = view.macs_in_use(ip);
+    macs.take(&sender).zip(macs.first().copied())
 }
 
 fn is_pinned(state: State) -> bool {

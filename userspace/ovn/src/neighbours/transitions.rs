@@ -1,24 +1,23 @@
 //! The transitions of the neighbour table.
 //!
 //! Every router must end with a MAC that replies. If several MACs do, it must end with the one that
-//! serves, or else with the MAC that it would have without the agent. A *stray* frame is one that
-//! the followers would not have learnt from in that case.
+//! it would have without the agent, or with the one that a Linux host would have. A *stray* frame is
+//! one that the followers would not have learnt from without the agent.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
-//! | any | the replaced MAC replies, and ranks higher | kept, with that MAC |
-//! | stale, claimed | a MAC replies to a probe that is no longer needed | kept |
+//! | any | the replaced MAC replies, and may return | kept, with that MAC |
 //! | any | an announcement or a reply carries another MAC | claimed |
 //! | any | a stray frame carries another MAC | probing |
-//! | stale, failed, kept, split | healing starts a check | probing; switching if another MAC ranks higher; resolving if a probe would show nothing |
+//! | stale, failed, kept, split | healing starts a check | checking; resolving if a probe would show nothing |
 //! | claimed, moved, kept, split | OVN writes another MAC into the source's row, a second or more later | stale |
 //! | claimed, moved, kept, split | the timer fires, and all rows have the followers' MAC | stale |
-//! | probing | the old MAC replies | stale; kept or split if it has a rival |
-//! | probing, resolving | an announcement carries another MAC | kept, with that MAC |
-//! | probing | timeout | moved after a stray frame, else resolving |
-//! | switching | the better MAC replies | moved |
-//! | switching | timeout | resolving |
-//! | resolving | the old MAC replies | reachable; split if the check began in a split |
+//! | probing | the old MAC replies | kept or split |
+//! | probing, checking, resolving | an announcement carries another MAC | kept, with that MAC |
+//! | probing | timeout | moved |
+//! | checking | the asked MAC replies | moved if routers have another MAC, else stale |
+//! | checking | timeout | checking the next candidate; resolving after the last |
+//! | resolving | the old MAC replies | reachable |
 //! | resolving | another MAC replies, and the old one does not follow | moved |
 //! | resolving | timeout | failed |
 //! | failed | a late reply carries another MAC | moved |
@@ -27,30 +26,32 @@
 //! | kept | OVN writes the rejected MAC, a second or more later | probing |
 //! | split | an announcement or a later reply carries either MAC | claimed |
 //! | split | the timer fires | probing |
-//! | split | the source's MAC does not reply | claimed, with the followers' MAC |
 //! | split | the source's row is deleted | stale |
 //! | any | another MAC claims the address of a node with static bindings, or would move it | disputed |
-//! | disputed | healing starts a check, and another MAC ranks higher | switching |
-//! | disputed | the timer fires | verifying: the Node object's MAC, then the rows', then the claimant |
+//! | disputed | healing starts a check, and asks another MAC first | checking |
+//! | disputed | the timer fires | verifying: the rows' MAC and the Node object's, and then another claimant |
 //! | verifying | the MAC replies | moved; stale if the rows have that MAC |
 //! | verifying | the last MAC times out | disputed; stale after five retries |
 //!
 //! Without a mirror, OVN alone handles the frames that arrive in the states stale and failed.
 
 use super::{
-    Decision,
-    Event::{
-        self, Check, CheckCancelled, Claim, Inherited, Reply, Solicitation, SourceRow,
-        SourceRowDeleted, Stray as StrayFrame, Timeout, Timer,
+    candidates::Candidates,
+    inputs::{
+        Event::{
+            self, Check, CheckCancelled, Claim, Inherited, Reply, Solicitation, SourceRow,
+            SourceRowDeleted, Stray as StrayFrame, Timeout, Timer,
+        },
+        StaticBinding,
+        Stray::{self, EarlierReply, LearntBySource, NsForOtherHost, UnicastNs},
+        Trigger,
     },
-    REPLY_WINDOW_MS, StaticBinding,
-    Stray::{self, EarlierReply, LearntBySource, NsForOtherHost, UnicastNs},
-    Trigger::{self, Conflict},
+    outputs::{Decision, REPLY_WINDOW_MS},
     states::{
         LATE_WRITE_MS, Rival,
         State::{
-            self, Claimed, Disputed, Failed, Kept, Moved, Probing, Reachable, Resolving, Split,
-            Stale, Switching, Verifying,
+            self, Checking, Claimed, Disputed, Failed, Kept, Moved, Probing, Reachable, Resolving,
+            Split, Stale, Verifying,
         },
     },
 };
@@ -79,20 +80,14 @@ pub(super) struct Facts {
     pub(super) is_settled: bool,
     /// Whether a request to all hosts has just had no reply at all.
     pub(super) has_failed: bool,
-    /// Whether the sender has lost the address, and ranks above its successor.
+    /// Whether the sender has lost the address, and gets it back.
     pub(super) is_back: bool,
-    /// Whether the sender has just had a unicast probe.
-    pub(super) is_asked: bool,
-    /// The MAC that the last check asks in place of the checked one.
-    pub(super) better_mac: Option<Mac>,
+    /// The MACs of the last check.
+    pub(super) candidates: Candidates,
     /// Whether the sender is a more likely owner than the best replier so far.
     pub(super) is_preferred: bool,
-    /// Whether a unicast probe would show nothing. Only known for [`Check`].
-    pub(super) skips_unicast: bool,
-    /// Whether the static bindings have a MAC that has never served, such as a proxy's.
+    /// Whether the static bindings have a MAC that has never answered, such as a proxy's.
     pub(super) lacks_owner: bool,
-    /// The source's MAC, if the last check began in a split and has not asked that MAC.
-    pub(super) split_mac: Option<Mac>,
     pub(super) binding: Option<StaticBinding>,
     /// The earliest time at which a new claim to a node's address may be verified.
     pub(super) verify_at: Millis,
@@ -119,8 +114,7 @@ impl Facts {
     const fn probe(&self, old: Mac, new: Mac, frame: Stray) -> State {
         Probing {
             old,
-            trigger: Conflict,
-            rival: Some(self.rival(new, frame)),
+            rival: self.rival(new, frame),
         }
     }
 }
@@ -133,15 +127,13 @@ const fn claimed(mac: Mac) -> State {
 }
 
 /// The state after `old` has kept its address.
-const fn kept(old: Mac, rival: Option<Rival>) -> State {
-    match rival {
-        None => Stale,
-        Some(Rival {
-            mac,
-            frame: LearntBySource,
-            ..
-        }) => Split { old, new: mac },
-        Some(rival) => Kept { mac: old, rival },
+const fn kept(old: Mac, rival: Rival) -> State {
+    match rival.frame {
+        LearntBySource => Split {
+            old,
+            new: rival.mac,
+        },
+        _ => Kept { mac: old, rival },
     }
 }
 
@@ -155,12 +147,16 @@ pub(super) fn next(state: State, event: Event, facts: &Facts) -> Option<State> {
         Verifying { .. } => true,
         _ => false,
     };
-    // The ranking has chosen the sender, and its reply is the verification.
+    // The reply of a MAC that may return, or that a check asks first, is its verification.
     if facts.is_back && !has_other_verification {
         return Some(facts.keep(event.replier()?, binding.mac));
     }
-    if matches!(state, Switching { new, .. } if event.sender() == Some(new)) {
-        return next_for_neighbour(state, event, facts);
+    if matches!(state, Checking { old, asked, .. } if asked != old && event.sender() == Some(asked))
+    {
+        return event.replier().map(|new| Moved {
+            old: binding.mac,
+            new,
+        });
     }
     // The followers have this MAC already, even if the source has a claimant's.
     if state == Stale && matches!(event, Reply(mac) | StrayFrame(mac, _) if mac == binding.mac) {
@@ -183,35 +179,28 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
     let Facts { now, elapsed_ms, is_preferred, .. } = *facts;
     let is_other = |mac| facts.mac.is_some_and(|in_use| in_use != mac);
     Some(match (state, event) {
-        (_, Check(old, trigger)) => start_check(state, old, trigger, facts)?,
+        (_, Check(old, trigger)) => start_check(state, old, trigger, facts),
         // The address has lost its static bindings.
         (Disputed { .. } | Verifying { .. }, _) => Stale,
 
         // The replaced MAC was slow, or has been away while a proxy replied for it.
         (_, Reply(mac) | StrayFrame(mac, Stray::Reply))
             if facts.is_back && is_other(mac) => facts.keep(mac, facts.mac?),
-        // The reply to our probe has crossed an announcement, or the successor's first answer.
-        (Stale | Claimed { .. }, Reply(mac) | StrayFrame(mac, Stray::Reply))
-            if facts.is_asked && is_other(mac) => facts.keep(facts.mac?, mac),
         // No host has replied to the last requests, so the old MAC needs no further probe.
-        (Failed { old } | Probing { old, .. }, StrayFrame(new, Stray::Reply))
+        (Failed { old } | Probing { old, .. } | Checking { old, .. }, StrayFrame(new, Stray::Reply))
         | (Resolving { old, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
             if facts.has_failed && new != old => Moved { old, new },
 
-        (Probing { old, trigger, rival }, _) => next_while_probing(old, trigger, rival, event, facts)?,
-        (Switching { old, new, trigger, .. }, _) => match event {
-            Reply(mac) | StrayFrame(mac, Stray::Reply) if mac == new => Moved { old, new },
-            Claim(mac) if mac != new => facts.keep(mac, new),
-            Timeout(mac) if mac == new => Resolving { old, trigger, replier: None },
-            CheckCancelled => Stale,
-            _ => return None,
-        },
+        (Probing { old, rival }, _) => next_while_probing(old, rival, event, facts)?,
+        (Checking { old, asked, trigger, pinned }, _) => {
+            next_while_checking((old, asked), trigger, pinned, event, facts)?
+        }
         (Resolving { old, trigger, replier }, _) => match event {
             Reply(mac) | StrayFrame(mac, Stray::Reply) if replier.is_none() || is_preferred => {
-                match facts.split_mac {
-                    _ if mac != old => Resolving { old, trigger, replier: Some(mac) },
-                    Some(new) => Split { old, new },
-                    None => Reachable { mac, rejected: replier },
+                if mac == old {
+                    Reachable { mac, rejected: replier }
+                } else {
+                    Resolving { old, trigger, replier: Some(mac) }
                 }
             }
             Claim(mac) if mac != old => facts.keep(mac, old),
@@ -226,11 +215,11 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
 
         // Several hosts reply to our request.
         (Reachable { mac: old, .. } | Moved { old, .. }, StrayFrame(new, Stray::Reply))
-            if is_preferred => Moved { old, new },
+            if is_preferred && new != old => Moved { old, new },
         (Reachable { mac, .. }, StrayFrame(other, Stray::Reply))
             if other != mac => Reachable { mac, rejected: Some(other) },
         (Reachable { mac, rejected }, Timer) => {
-            kept(mac, rejected.map(|other| facts.rival(other, Stray::Reply)))
+            rejected.map_or(Stale, |other| facts.keep(mac, other))
         }
 
         // One request may get several replies, and eBPF and a packet-in report the same frame.
@@ -258,7 +247,6 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
         (Split { old, .. }, StrayFrame(mac, Stray::Reply | UnicastNs)) if mac == old => state,
         (Split { new, .. }, StrayFrame(mac, _)) if mac == new => return None,
         (Split { old, new }, Timer) if !facts.is_settled => facts.probe(old, new, LearntBySource),
-        (Split { old, new }, Timeout(mac)) if mac == new => claimed(old),
         (Split { .. }, SourceRowDeleted) => Stale,
 
         // The general rules, for events that no rule above has matched.
@@ -279,59 +267,57 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
 
 /// The state in which healing checks `old`. A pinned MAC stays pinned.
 #[rustfmt::skip]
-fn start_check(state: State, old: Mac, trigger: Trigger, facts: &Facts) -> Option<State> {
-    if let Some(new) = facts.better_mac {
-        let pinned = state.decision().map(Decision::follower_mac);
-        return Some(Switching { old, new, trigger, pinned });
-    }
-    let rival = match state {
-        Kept { rival, .. } => Some(rival),
-        Split { old: mac, new } if mac == old => Some(facts.rival(new, LearntBySource)),
-        // The followers must keep their MAC while the source's is probed.
-        Split { .. } => return None,
+fn start_check(state: State, old: Mac, trigger: Trigger, facts: &Facts) -> State {
+    let pinned = match state {
+        Kept { mac, rival } => Some((mac, rival)),
+        Split { old, new } => Some((old, facts.rival(new, LearntBySource))),
         _ => None,
     };
-    Some(if facts.skips_unicast {
-        Resolving { old, trigger, replier: None }
-    } else {
-        Probing { old, trigger, rival }
+    match facts.candidates.first().filter(|_| !facts.candidates.skips_unicast) {
+        Some(asked) => Checking { old, asked, trigger, pinned },
+        None => Resolving { old, trigger, replier: None },
+    }
+}
+
+/// Only a reply proves the asked MAC.
+#[rustfmt::skip]
+fn next_while_checking(
+    (old, asked): (Mac, Mac),
+    trigger: Trigger,
+    pinned: Option<(Mac, Rival)>,
+    event: Event,
+    facts: &Facts,
+) -> Option<State> {
+    let unchanged = pinned.map_or(Stale, |(mac, rival)| kept(mac, rival));
+    let in_use = pinned.map_or(old, |(mac, _)| mac);
+    Some(match event {
+        Reply(new) | StrayFrame(new, Stray::Reply) if new == asked => {
+            let left = Some(old).filter(|old| *old != new).or(facts.candidates.other_row_mac);
+            left.map_or(unchanged, |old| Moved { old, new })
+        }
+        // The reply to our probe may still follow, and must not undo the announcement.
+        Claim(mac) if mac != asked => facts.keep(mac, asked),
+        StrayFrame(mac, UnicastNs | LearntBySource) if mac == in_use && mac != asked => facts.keep(mac, asked),
+        Claim(mac) if facts.is_mirrored && (mac != old || pinned.is_some()) => claimed(mac),
+        _ if event.sender().is_some_and(|mac| mac == asked || mac == in_use) => return None,
+        // The sender replies to another request, and may be a proxy. So `old` is not rejected.
+        Reply(mac) => claimed(mac),
+        StrayFrame(mac, frame) => facts.probe(in_use, mac, frame),
+        Timeout(mac) if mac == asked => match facts.candidates.after(asked) {
+            Some(asked) => Checking { old, asked, trigger, pinned },
+            None => Resolving { old, trigger, replier: None },
+        },
+        CheckCancelled => unchanged,
+        _ => return None,
     })
 }
 
 #[rustfmt::skip]
-fn next_while_probing(
-    old: Mac,
-    trigger: Trigger,
-    rival: Option<Rival>,
-    event: Event,
-    facts: &Facts,
-) -> Option<State> {
-    let Some(rival) = rival.filter(|_| trigger == Conflict) else {
-        // Healing checks the MAC, and only a reply proves it.
-        return Some(match event {
-            Reply(mac) | StrayFrame(mac, Stray::Reply) if mac == old => kept(old, rival),
-            // The source has returned to `old`, so a split does not resume.
-            Claim(mac) | StrayFrame(mac, LearntBySource) if mac == old => {
-                Probing { old, trigger, rival: Some(facts.rival(rival?.mac, Stray::Reply)) }
-            }
-            _ if event.sender() == Some(old) => return None,
-            StrayFrame(mac, frame)
-                if rival.is_some_and(|rival| rival.mac == mac && frame < rival.frame) => return None,
-            Claim(mac) => facts.keep(mac, old),
-            // The sender replies to another request, and may be a proxy. So `old` is not rejected.
-            Reply(mac) => claimed(mac),
-            StrayFrame(mac, frame) => facts.probe(old, mac, frame),
-            Timeout(mac) if mac == old => Resolving { old, trigger, replier: None },
-            CheckCancelled => kept(old, rival),
-            _ => return None,
-        });
-    };
+fn next_while_probing(old: Mac, rival: Rival, event: Event, facts: &Facts) -> Option<State> {
     Some(match event {
         // The old MAC has reclaimed the address, so the source returns to it too.
         Claim(mac) | StrayFrame(mac, LearntBySource) if mac == old => claimed(old),
-        Reply(mac) | StrayFrame(mac, _) if mac == old => {
-            kept(old, Some(facts.rival(rival.mac, rival.frame)))
-        }
+        Reply(mac) | StrayFrame(mac, _) if mac == old => kept(old, facts.rival(rival.mac, rival.frame)),
         // Another MAC has taken over. Keep that one and reject the former owner, which still
         // replies to our probe during a graceful handover.
         Claim(mac) | Reply(mac) => facts.keep(mac, old),
@@ -356,7 +342,7 @@ fn is_for_verification(state: State, event: Event, binding: StaticBinding) -> bo
         (Disputed { .. } | Verifying { .. }, _) | (_, Inherited(_)) => true,
         // A proxy replies to our request after the node.
         (
-            Reachable { .. } | Moved { .. } | Kept { .. } | Probing { .. },
+            Reachable { .. } | Moved { .. } | Kept { .. } | Probing { .. } | Checking { .. },
             StrayFrame(_, Stray::Reply),
         ) => false,
         _ => event.sender().is_some_and(|mac| {
@@ -377,21 +363,28 @@ fn next_for_node(
 ) -> Option<State> {
     let StaticBinding { node_mac, mac: bound } = binding;
     let claimant = event.sender().filter(|mac| *mac != bound && !mac.is_multicast());
+    // Another claimant comes last, because its reply puts its MAC into the source's row.
+    let order = |claimant| {
+        if [node_mac, bound].contains(&claimant) {
+            [node_mac, bound, bound]
+        } else if facts.lacks_owner {
+            [claimant; 3]
+        } else {
+            [bound, node_mac, claimant]
+        }
+    };
     Some(match (state, event) {
+        // The MAC of the static bindings has sent the later announcement.
+        (Disputed { .. } | Verifying { .. }, _) if event.announcer() == Some(bound) && bound != node_mac => Stale,
         (Disputed { claimant, retries, .. }, Timer) => {
-            Verifying { mac: if facts.lacks_owner { claimant } else { node_mac }, claimant, retries }
+            Verifying { mac: order(claimant)[0], claimant, retries }
         }
         (Verifying { mac, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
             if new == mac || new == node_mac => {
             if new == bound { Stale } else { Moved { old: bound, new } }
         }
         (Verifying { mac, claimant, retries }, Timeout(silent)) if silent == mac => {
-            // The claimant comes last, because its reply puts its MAC into the source's row.
-            let next = if mac == node_mac && mac != bound {
-                Some(bound)
-            } else {
-                Some(claimant).filter(|claimant| mac == bound && ![node_mac, bound].contains(claimant))
-            };
+            let next = order(claimant).into_iter().rev().take_while(|later| *later != mac).last();
             match next {
                 Some(mac) => Verifying { mac, claimant, retries },
                 None if retries < MAX_RETRIES => {
@@ -402,7 +395,7 @@ fn next_for_node(
             }
         }
         // A proxy's late reply must not displace the first replier.
-        (Verifying { .. } | Disputed { retries: 0, .. }, StrayFrame(_, Stray::Reply))
+        (Verifying { .. } | Disputed { retries: 0, .. }, Reply(_) | StrayFrame(_, Stray::Reply))
             if !facts.is_preferred => return None,
         (Verifying { mac, .. }, _) => Verifying { mac, claimant: claimant?, retries: 0 },
         (Disputed { due, .. }, _) => {

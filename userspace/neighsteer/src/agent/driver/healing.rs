@@ -106,6 +106,21 @@ impl Driver {
         self.monitor.watch_addresses(awaited.collect());
     }
 
+    /// Lets each active healer check the addresses for which routers have missed a frame.
+    pub(super) fn compare_rows(&mut self) {
+        if !self.config.heal || self.state.paused() {
+            return;
+        }
+        let groups = self.model.topology().groups.iter();
+        let bridges: Vec<_> = groups.map(|group| Arc::clone(&group.bridge)).collect();
+        for bridge in bridges {
+            self.feed_table(&bridge, |healer, node, now| {
+                let addresses = node.doubtful_addresses(healer.has_just_started(now), now);
+                healer.compare_rows(addresses, node, now);
+            });
+        }
+    }
+
     /// Tells the tables what has changed in the sources' rows and in the Node objects.
     fn feed_row_changes(&mut self) {
         let mut source_events = Vec::new();

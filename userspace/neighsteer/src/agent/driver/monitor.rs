@@ -63,6 +63,7 @@ impl Driver {
         if update.has_new_counters {
             self.check_node_macs();
             self.recover_missed_claims();
+            self.compare_rows();
         }
     }
 }

@@ -35,26 +35,16 @@ impl Driver {
             .mirrors
             .as_ref()
             .and_then(|mirrors| mirrors.for_bridge(bridge));
-        let (extra_requests, probes) = self
-            .model
-            .topology()
-            .group(bridge)
+        let group = self.model.topology().group(bridge);
+        let extra_requests = group
             .zip(mirror)
-            .map(|(group, mirror)| {
-                (
-                    report.extra_requests(group, mirror),
-                    report.broadcast_probes(group, mirror),
-                )
-            })
+            .map(|(group, mirror)| report.extra_requests(group, mirror))
             .unwrap_or_default();
         if let Some(nodes) = &mut self.nodes {
             // The eBPF program has counted these frames too, and they must not be verified twice.
             nodes.record_claims(bridge, report.events());
         }
         self.feed_table(bridge, |healer, node, now| {
-            for binding in probes {
-                healer.on_follower_probe(binding, node, now);
-            }
             for ip in extra_requests {
                 healer.expect_replies(ip, now);
             }

@@ -23,11 +23,12 @@ use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::watch,
     task::{JoinSet, spawn_blocking},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use crate::{
     agent::{
+        clock::Clock,
         ebpf::attach::{Attachments, PathMaps},
         errors::format_error_chain,
         monitor::kernel::host_interface,
@@ -38,15 +39,16 @@ use crate::{
     topology::BridgeGroup,
 };
 
-type HostEntries = BTreeMap<IpAddr, Mac>;
+type HostEntries = BTreeMap<IpAddr, (Mac, Instant)>;
 
 /// Maximum number of reports per read. This exceeds the ring buffer's capacity, so a read always
 /// drains everything queued before it began.
 const MAX_REPORTS: usize = 8_192;
 
 /// Reads the path reports from one uplink's eBPF maps.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Evidence {
+    clock: Clock,
     /// Identifies the uplink's maps, and holds the open handle to them.
     open_maps: Option<(PathMaps, AsyncFd<Paths>)>,
     /// Whether the last read stopped before the ring buffer was empty.
@@ -75,6 +77,16 @@ async fn watch_behind_representor(group: Arc<BridgeGroup>, entries: watch::Sende
 }
 
 impl Evidence {
+    pub(super) const fn new(clock: Clock) -> Self {
+        Self {
+            clock,
+            open_maps: None,
+            has_backlog: false,
+            tracks_paths: false,
+            host_entries: None,
+        }
+    }
+
     /// Follows the neighbour entries of the host on the bridge of `group`, or stops.
     pub(super) fn watch_host(&mut self, group: Option<&BridgeGroup>, tasks: &mut JoinSet<()>) {
         let port = group.map(|group| group.host.representor().unwrap_or(&group.bridge));
@@ -92,9 +104,11 @@ impl Evidence {
         });
     }
 
-    pub(super) fn host_mac(&self, ip: IpAddr) -> Option<Mac> {
+    /// Returns the MAC in the host's entry, and when it got there.
+    pub(super) fn host_entry(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
         let (_, entries) = self.host_entries.as_ref()?;
-        entries.borrow().get(&ip).copied()
+        let (mac, since) = *entries.borrow().get(&ip)?;
+        Some((mac, self.clock.time_of(since.into_std())))
     }
 
     /// Reopens the uplink's maps if they have changed, and configures which traffic the program
@@ -189,14 +203,6 @@ impl Evidence {
         let (_, paths) = self.open_maps.as_ref().filter(|_| self.tracks_paths)?;
         let slot = paths.get_ref().slot(ip, mac);
         Some(slot.map(Traffic::from).unwrap_or_default())
-    }
-
-    /// Whether repeated packets on a path have had no answer.
-    pub(super) fn is_silent(&self, (ip, mac): Path) -> bool {
-        self.open_maps
-            .as_ref()
-            .and_then(|(_, paths)| paths.get_ref().slot(ip, mac))
-            .is_some_and(|slot| slot.is_silent())
     }
 
     /// Returns the summary of an EgressIP's peers, if the program has one.

@@ -93,7 +93,7 @@ impl Bridge {
         ));
         Self {
             healer: Healer::default(),
-            evidence: Evidence::default(),
+            evidence: Evidence::new(clock.clone()),
             drop_flow: DropFlow::start(switch.clone(), clock.clone(), tasks),
             frame_queue,
             send_results,
@@ -117,13 +117,7 @@ impl Bridge {
         for &report in &reports {
             match report {
                 PathReport::Unanswered(ip, mac) => {
-                    // One packet is enough only with steering, where a router may not have resolved
-                    // the MAC itself. If that MAC had a recent check, the packet may be one-way.
-                    let last_check = healer.table().last_check(ip);
-                    let is_unchecked = last_check.is_none_or(|(checked, _)| checked != mac);
-                    if (inputs.is_mirrored && is_unchecked) || self.evidence.is_silent((ip, mac)) {
-                        healer.on_unanswered_path((ip, mac), &node_view, now);
-                    }
+                    healer.on_unanswered_path((ip, mac), &node_view, now);
                 }
                 PathReport::UnansweredSource(local_ip, neighbour) => {
                     healer.on_unanswered_source(local_ip, neighbour, &node_view, now);
@@ -132,6 +126,7 @@ impl Bridge {
                 PathReport::Reply(_, mac)
                 | PathReport::ReplyWithoutOverride(_, mac)
                 | PathReport::Announcement(_, mac)
+                | PathReport::RequestForNode(_, mac)
                     if mac == group.bridge_mac => {}
                 PathReport::Reply(ip, mac) => {
                     healer.on_event(ip, Event::Reply(mac), &node_view, now)
@@ -139,7 +134,9 @@ impl Bridge {
                 PathReport::ReplyWithoutOverride(ip, mac) => {
                     healer.on_reply_without_override(ip, mac, &node_view, now);
                 }
-                PathReport::Announcement(ip, mac) => {
+                // With steering, the packet-in says which routers would learn from the request.
+                PathReport::RequestForNode(..) if inputs.is_mirrored => {}
+                PathReport::Announcement(ip, mac) | PathReport::RequestForNode(ip, mac) => {
                     healer.on_event(ip, Event::Claim(mac), &node_view, now);
                 }
             }

@@ -82,6 +82,23 @@ impl<'a> HealerInputs<'a> {
 }
 
 impl NodeView<'_> {
+    /// Returns the addresses for which routers may have missed a frame. A mirror lets none do so, but
+    /// at healing's start there may be older frames, and all rows are compared.
+    pub(crate) fn doubtful_addresses(&self, is_start: bool, now: Millis) -> BTreeSet<IpAddr> {
+        let mirror = self.mirror.filter(|_| self.inputs.is_mirrored);
+        let mut addresses: BTreeSet<_> = mirror
+            .into_iter()
+            .flat_map(Mirror::undecided_addresses)
+            .collect();
+        if is_start || mirror.is_none() {
+            addresses.extend(self.inputs.monitor.contested_addresses(self.group, now));
+        }
+        if let Some(bindings) = self.bindings.filter(|_| is_start && mirror.is_none()) {
+            addresses.extend(bindings.addresses_with_several_macs());
+        }
+        addresses
+    }
+
     fn has_snat_rule(&self, ip: IpAddr) -> bool {
         self.snat_addresses
             .get_or_init(|| self.inputs.routing.snat_addresses(self.group))
@@ -170,17 +187,12 @@ impl View for NodeView<'_> {
         self.inputs.monitor.other_claim(self.group, ip, mac)
     }
 
-    fn host_mac(&self, ip: IpAddr) -> Option<Mac> {
-        self.evidence.host_mac(ip)
+    fn host_entry(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
+        self.evidence.host_entry(ip)
     }
 
     fn last_announcement(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
         self.inputs.monitor.last_announcement(self.group, ip)
-    }
-
-    fn follower_has(&self, ip: IpAddr, mac: Mac) -> bool {
-        let mut rows = self.row_macs(ip).into_iter();
-        rows.any(|(port, row_mac)| row_mac == mac && port != self.group.source.ofport)
     }
 
     fn copies_per_reply(&self) -> usize {

@@ -9,7 +9,7 @@ use std::{
 
 use neighsteer_ovn::{
     healing::{ForeignSource, Repair},
-    neighbours::OtherClaim,
+    neighbours::{MISSED_ANNOUNCEMENT_MS, OtherClaim},
 };
 
 use super::{
@@ -59,6 +59,26 @@ impl NeighbourMonitor {
         Some((mac, at))
     }
 
+    /// Returns the addresses on the gateway VLAN that several MACs have claimed, or that a MAC has
+    /// just announced or begun to claim.
+    pub(crate) fn contested_addresses(
+        &self,
+        group: &BridgeGroup,
+        now: Millis,
+    ) -> impl Iterator<Item = IpAddr> {
+        let vlan = group.gateway_vlan.unwrap_or_default();
+        let is_recent = move |at| now.since(at) < MISSED_ANNOUNCEMENT_MS;
+        let bridge = self.bridges.get(&group.bridge).into_iter();
+        let neighbours = bridge.flat_map(|bridge| bridge.neighbours.neighbours());
+        neighbours.filter_map(move |(key, neighbour)| {
+            let is_contested = match neighbour.claims.as_slice() {
+                [claim] => is_recent(claim.last_announcement().unwrap_or(claim.first)),
+                _ => true,
+            };
+            (key.vlan == vlan && is_contested).then_some(key.address)
+        })
+    }
+
     /// Returns the latest ARP or NDP claim for `address` on the gateway VLAN with a MAC other than
     /// `mac`.
     pub(crate) fn other_claim(
@@ -77,6 +97,7 @@ impl NeighbourMonitor {
         Some(OtherClaim {
             mac: claim.mac,
             at: claim.last,
+            requested_at: claim.last_request(),
             is_local: claim
                 .port
                 .as_ref()

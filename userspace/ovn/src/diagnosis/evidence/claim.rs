@@ -24,6 +24,8 @@ pub struct Claim {
     /// Roughly when this MAC last sent an announcement. This is the time of its last frame of any
     /// kind in the reading that counted the announcement.
     pub(super) announced_at: Option<Millis>,
+    /// The same for a request.
+    requested_at: Option<Millis>,
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(super) was_sent_on_uplink: bool,
 }
@@ -59,6 +61,7 @@ impl Claim {
             last_counts: sender.frames,
             new_frames: [requests, replies, announcements],
             announced_at,
+            requested_at: (requests > 0 && !was_active_before).then_some(sender.last),
             was_sent_on_uplink: sender.port.is_none(),
         }
     }
@@ -95,6 +98,13 @@ impl Claim {
         self.announced_at
     }
 
+    /// When this MAC last sent a request, accurate to one reading interval.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn last_request(&self) -> Option<Millis> {
+        self.requested_at
+    }
+
     /// Applies a new reading and returns the increase as `[requests, replies, announcements]`. The
     /// counters restart from zero if the eBPF program evicted the sender in the meantime.
     pub(super) fn update(&mut self, sender: &SenderCounts) -> [u64; 3] {
@@ -114,7 +124,10 @@ impl Claim {
         }
         self.total.last = sender.last;
         self.total.last_answer = sender.last_answer.or(self.last_answer);
-        let [_, _, announcements] = increase;
+        let [requests, _, announcements] = increase;
+        if requests > 0 {
+            self.requested_at = Some(sender.last);
+        }
         if announcements > 0 {
             self.announced_at = Some(sender.last);
         }

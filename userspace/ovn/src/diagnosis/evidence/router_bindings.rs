@@ -169,6 +169,14 @@ impl<'a> Bindings<'a> {
         self.table().macs(address)
     }
 
+    /// Returns the addresses whose rows have several MACs. This scans every row.
+    #[doc(hidden)]
+    pub fn addresses_with_several_macs(self) -> impl Iterator<Item = IpAddr> {
+        self.table()
+            .ips()
+            .filter(move |ip| self.macs(*ip).len() > 1)
+    }
+
     /// Returns each router's MAC for `address`, keyed by its port on the bridge.
     #[doc(hidden)]
     #[must_use]

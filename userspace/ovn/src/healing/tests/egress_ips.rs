@@ -75,6 +75,7 @@ fn foreign_announcement_delays_ours_by_ten_seconds() {
         OtherClaim {
             mac: NEW_MAC,
             at: world.now,
+            requested_at: None,
             is_local: false,
         },
     );
@@ -200,6 +201,7 @@ fn assigned_address_is_announced_although_its_former_node_or_a_proxy_replies() {
         let claim = OtherClaim {
             mac: host.mac,
             at: world.now,
+            requested_at: None,
             is_local: false,
         };
         world.node.latest_claims.insert(EGRESS_IP, claim);
@@ -313,6 +315,7 @@ fn host_on_a_local_port_keeps_an_assigned_address() {
     let claim = OtherClaim {
         mac: NEW_MAC,
         at: world.now,
+        requested_at: None,
         is_local: true,
     };
     world.node.latest_claims.insert(EGRESS_IP, claim);
@@ -412,6 +415,7 @@ fn address_that_its_former_node_takes_back_heals_again() {
     let claim = OtherClaim {
         mac: OLD_MAC,
         at: world.now,
+        requested_at: None,
         is_local: false,
     };
     world.node.latest_claims.insert(EGRESS_IP, claim);

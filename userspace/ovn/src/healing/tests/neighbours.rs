@@ -29,12 +29,13 @@ fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
 }
 
 #[test]
-fn replaced_mac_is_not_probed_while_its_successor_answers() {
+fn replaced_mac_is_probed_only_briefly_if_its_successor_answers() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
         world.advance_ms(2_100);
+        assert!(world.frames_in(10_000).len() <= 8);
         assert_eq!(world.frames_in(700_000), []);
         assert!(
             world
@@ -170,6 +171,7 @@ fn claim_from_new_mac_triggers_early_probe() {
             OtherClaim {
                 mac: NEW_MAC,
                 at: world.now,
+                requested_at: None,
                 is_local: false,
             },
         );
@@ -264,19 +266,13 @@ fn restarted_host_reclaims_address_from_proxy() {
 }
 
 #[test]
-fn healthy_reply_preserves_rows_with_other_macs() {
+fn no_row_is_written_back_after_a_reply() {
     let mut world = World::with_neighbour(Mode::FanOut, HOST, Host::arp_only(OLD_MAC));
-    let follower = world.node.group.source.ofport;
-    world
-        .node
-        .rows
-        .get_mut(&HOST)
-        .unwrap()
-        .insert(follower, NEW_MAC);
-    let before = world.node.row_macs(HOST);
-    world.advance_ms(3_000);
-    assert_eq!(world.frames().len(), 1);
-    assert_eq!(world.node.row_macs(HOST), before);
+    let source = world.node.group.source.ofport;
+    let rows = world.node.rows.get_mut(&HOST).unwrap();
+    rows.insert(source, NEW_MAC);
+    world.advance_ms(2_000);
+    world.advance_and_watch(20_000, |world| assert!(world.all_rows_have(HOST, OLD_MAC)));
 }
 
 #[test]
@@ -515,7 +511,7 @@ fn proxy_that_answers_the_traffic_keeps_the_rows() {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(PROXY_MAC)]);
-        world.advance_ms(4_000);
+        world.advance_ms(12_000);
         world
             .hosts
             .insert(HOST, vec![Host::two_way(PROXY_MAC), Host::two_way(OLD_MAC)]);

@@ -191,7 +191,19 @@ impl<'a> Play<'a> {
                 // With many routers and no mirror, the meter then needs a second for each 20.
                 let corrections_ms = self.world.node.copies_per_reply() as u64 * 60;
                 let is_two_way = self.limit_ms(true) == 5_000;
-                return corrections_ms + if is_two_way { 1_600 } else { 1_500 + ms / 4 };
+                // If a former holder's MAC has delivered traffic, a virtual MAC looks like a proxy's. It is
+                // then not probed, and waits for the next request to all hosts.
+                let has_had_inbound = self
+                    .history
+                    .faults
+                    .iter()
+                    .any(|(_, fault, _)| matches!(fault, Fault::MoveWithInbound));
+                let wait_ms = if self.history.is_virtual && has_had_inbound {
+                    2_000
+                } else {
+                    0
+                };
+                return wait_ms + corrections_ms + if is_two_way { 1_600 } else { 1_500 + ms / 4 };
             }
             Fault::AnnouncedMove => {
                 self.move_address();

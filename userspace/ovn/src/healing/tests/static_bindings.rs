@@ -71,18 +71,3 @@ fn serving_mac_returns_after_a_forged_claim() {
     world.advance_ms(3_000);
     world.advance_and_watch(60_000, |world| assert_eq!(bound_mac(world), NEW_MAC));
 }
-
-/// Without the agent, the followers would learn from the announcement, and not from the request.
-#[test]
-fn request_from_the_hung_mac_does_not_cancel_an_announcement() {
-    for frame in [Stray::LearntBySource, Stray::UnicastNs] {
-        let mut world = hung_node();
-        world.receive(HOST, Event::Claim(NEW_MAC));
-        world.advance_ms(400);
-        world.receive(HOST, Event::Stray(OLD_MAC, frame));
-        world.advance_ms(2_000);
-        world.advance_and_watch(60_000, |world| {
-            assert_eq!(bound_mac(world), NEW_MAC, "{frame:?}");
-        });
-    }
-}

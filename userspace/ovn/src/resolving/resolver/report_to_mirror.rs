@@ -165,28 +165,18 @@ impl Report {
             .chain(ns_senders.map(|(ip, mac)| (*ip, Event::Solicitation(*mac))))
     }
 
-    /// Returns the addresses that followers have requested only because of steering. Tell the
-    /// neighbour table before the [events](Self::events), which may hold the replies.
+    /// Returns the addresses that followers have requested only because of steering. These include
+    /// OVN's requests to all hosts for a row that the replies to the host would have kept fresh. Tell
+    /// the neighbour table before the [events](Self::events), which may hold the replies.
     #[must_use]
     pub fn extra_requests(&self, group: &BridgeGroup, mirror: &Mirror) -> Vec<IpAddr> {
         self.follower_requests(group)
-            .filter(|(router, ip, _)| mirror.is_extra_request(&router.external_port, *ip))
-            .map(|(_, ip, _)| ip)
-            .collect()
-    }
-
-    /// Returns the bindings that followers share with the source, and have probed with a request to
-    /// all hosts. Tell the neighbour table before the [events](Self::events).
-    #[must_use]
-    pub fn broadcast_probes(&self, group: &BridgeGroup, mirror: &Mirror) -> BTreeMap<IpAddr, Mac> {
-        self.follower_requests(group)
-            .filter(|(_, _, only_unicast)| !only_unicast)
-            .filter_map(|(router, ip, _)| {
-                Some((
-                    ip,
-                    mirror.mac_shared_with_source(&router.external_port, ip)?,
-                ))
+            .filter(|(router, ip, only_unicast)| {
+                let port = &router.external_port;
+                mirror.is_extra_request(port, *ip)
+                    || (!only_unicast && mirror.mac_shared_with_source(port, *ip).is_some())
             })
+            .map(|(_, ip, _)| ip)
             .collect()
     }
 

@@ -8,6 +8,8 @@ pub(super) enum Role {
     Gone,
     /// It replies to ARP or NDP, and drops all traffic.
     Replying,
+    /// It replies, and answers traffic without serving, as the former primary of a database does.
+    Answering,
     Serving,
 }
 
@@ -16,8 +18,10 @@ pub(super) enum Role {
 pub(super) enum Notice {
     Silent,
     Announcement,
-    /// An announcement that the last router misses.
-    MissedAnnouncement,
+    /// An announcement that the pod's router misses.
+    MissedByPod,
+    /// An announcement that all other routers miss.
+    MissedByOthers,
     /// A request for the node, from which only the host and the source learn.
     Request,
     /// A unicast NS, from which only the host learns.
@@ -29,12 +33,20 @@ pub(super) enum Notice {
 pub(super) enum Step {
     /// The other machine becomes the owner, and the former owner gets this role.
     Move(Notice, Role),
+    /// The same, but the new owner only replies until its service has started.
+    SlowMove(Notice, Role),
     Owner(Role),
     Other(Role),
     /// The other machine claims the address and replies for it, but does not serve.
     FalseClaim(Notice),
     /// A proxy starts to reply for the address.
     Proxy,
+    /// A second network begins to send, with the row that its router has.
+    Join,
+    /// A network without a row begins to send a packet every few seconds.
+    JoinRarely,
+    /// The agent starts or resumes.
+    Agent,
 }
 
 /// Steps, each with the time after it in milliseconds.
@@ -58,12 +70,26 @@ pub(super) enum Answers {
     Offloaded,
 }
 
-/// The senders of traffic. A host without traffic has no entry at first.
+/// The senders of traffic at the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Senders {
     Both,
+    /// The host has no entry at first.
     Pod,
+    /// The host has an entry, and does not use it.
+    PodAndIdleHost,
     Host,
+    /// The routers only have their rows.
+    Nobody,
+}
+
+/// What the agent does until [`Step::Agent`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Agent {
+    Running,
+    /// It sees the frames and the traffic, and neither heals nor steers.
+    Paused,
+    Absent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,10 +99,14 @@ pub(super) struct Setup {
     pub(super) address: Address,
     pub(super) answers: Answers,
     pub(super) senders: Senders,
+    pub(super) agent: Agent,
 }
 
 impl Setup {
     pub(super) fn all(is_ipv6: bool) -> Vec<Self> {
+        use Agent::{Absent, Paused, Running};
+        use Senders::{Both, Host, Nobody, Pod, PodAndIdleHost};
+
         let mut kinds = vec![
             (Mode::Steering, Address::Node, Answers::Seen),
             (Mode::Steering, Address::NextHop, Answers::Offloaded),
@@ -88,33 +118,64 @@ impl Setup {
                 );
             }
         }
-        let with_senders = |(mode, address, answers)| {
-            [Senders::Both, Senders::Pod, Senders::Host].map(|senders| Self {
+        let mut setups = Vec::new();
+        for (mode, address, answers) in kinds {
+            let mut uses = vec![(Both, Running), (Pod, Running), (Host, Running)];
+            if (address, answers) == (Address::Neighbour, Answers::Seen) {
+                uses.push((Nobody, Running));
+            }
+            // Only the host's entry tells a new agent of earlier frames, and a DPU cannot read it.
+            if address != Address::Node && answers != Answers::Offloaded {
+                uses.extend([(Pod, Paused), (PodAndIdleHost, Absent)]);
+            }
+            setups.extend(uses.into_iter().map(|(senders, agent)| Self {
                 mode,
                 is_ipv6,
                 address,
                 answers,
                 senders,
-            })
-        };
-        kinds.into_iter().flat_map(with_senders).collect()
+                agent,
+            }));
+        }
+        setups
     }
 
-    pub(super) fn steps(self) -> Vec<Step> {
-        use Role::{Gone, Replying, Serving};
+    /// The steps that are possible while the agent is `running` or not.
+    pub(super) fn steps(self, is_running: bool) -> Vec<Step> {
+        use Role::{Answering, Gone, Replying, Serving};
 
         let mut frames = vec![Notice::Announcement, Notice::Request];
-        match self.mode {
-            Mode::FanOut => frames.push(Notice::MissedAnnouncement),
-            Mode::Steering if self.is_ipv6 => frames.push(Notice::UnicastNs),
-            Mode::Steering => {}
+        if self.mode == Mode::FanOut || !is_running {
+            frames.extend([Notice::MissedByPod, Notice::MissedByOthers]);
+        } else if self.is_ipv6 {
+            frames.push(Notice::UnicastNs);
         }
+        let mut formers = vec![Gone, Replying];
+        // A node that answers at its former MAC still serves.
+        if self.answers == Answers::Seen && self.address != Address::Node {
+            formers.push(Answering);
+        }
+
         let mut steps = vec![Step::Proxy];
         steps.extend([Gone, Replying, Serving].map(Step::Owner));
-        steps.extend([Gone, Replying].map(Step::Other));
+        steps.extend(formers.iter().copied().map(Step::Other));
         steps.extend(frames.iter().copied().map(Step::FalseClaim));
         for notice in frames.into_iter().chain([Notice::Silent]) {
-            steps.extend([Gone, Replying].map(|former| Step::Move(notice, former)));
+            steps.extend(formers.iter().map(|former| Step::Move(notice, *former)));
+            // Only traffic shows whether a service has started.
+            match notice {
+                _ if self.answers != Answers::Seen => {}
+                Notice::Silent => steps.push(Step::SlowMove(notice, Gone)),
+                _ => steps.extend(formers.last().map(|former| Step::SlowMove(notice, *former))),
+            }
+        }
+        match self.senders {
+            Senders::Pod => steps.push(Step::Join),
+            Senders::Nobody => steps.push(Step::JoinRarely),
+            _ => {}
+        }
+        if !is_running {
+            steps.push(Step::Agent);
         }
         steps
     }

@@ -1,33 +1,34 @@
-//! Plays every short history of one address, two machines and a proxy, and checks two properties:
+//! Plays every short history of one address, two machines and a proxy three times: on a node with the
+//! agent, on a node without it, and for Linux hosts on the same wire. Two properties must hold:
 //!
-//! * **Safety:** the agent takes neither the host nor a router from a MAC that serves to one that
-//!   does not, for more than 3 s.
-//! * **Recovery:** the pod's router gets the serving MAC in the documented time, if its own MAC no
-//!   longer replies, or if the host's traffic shows which MAC serves.
+//! * **Safety:** a pod or the host loses packets for more than 3 s only if it would without the
+//!   agent, or if a Linux host does.
+//! * **Recovery:** where the Linux hosts recover, the routers do too, in the time that the manual
+//!   gives for a MAC that has stopped replying. So they may keep a MAC that replies again within that
+//!   time. They may also keep OVN's own choice: of several replies to its request, it takes the last.
 //!
-//! Neither Linux nor OVN probes here, so each change after a step is the agent's.
+//! If a router's MAC answers no traffic, only a routine probe finds that it has died. A node without
+//! the agent can be right by chance meanwhile, so there Safety allows the time of Recovery.
+//!
 //! `NEIGHSTEER_SEARCH_STEPS` sets the length of the histories, which is 2 by default.
 
-mod exceptions;
 mod history;
 mod play;
+mod wire;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    env,
-};
+use std::{collections::BTreeSet, env};
 
 use self::{
-    exceptions::Exception,
-    history::{History, Setup},
+    history::{History, Setup, Step},
     play::{Fault, Play},
 };
 
 /// The next step comes before the first probe, soon after a repair, or after the longest pause.
 const PAUSES_MS: [u64; 3] = [500, 4_000, 45_000];
-/// How long the last step is watched if the bindings differ, or a recovery is due.
-const LONGEST_WAIT_MS: u64 = 75_000;
+/// How long the last step is watched. Linux needs up to 53 s to leave a dead MAC.
+const LONGEST_WAIT_MS: u64 = 60_000;
 const STATES: [&str; 12] = [
+    "Checking",
     "Claimed",
     "Disputed",
     "Failed",
@@ -38,14 +39,12 @@ const STATES: [&str; 12] = [
     "Resolving",
     "Split",
     "Stale",
-    "Switching",
     "Verifying",
 ];
 
 #[derive(Default)]
 struct Search {
     played: usize,
-    excepted: BTreeMap<Exception, usize>,
     failed: Vec<(History, Setup, Fault)>,
     states: BTreeSet<String>,
 }
@@ -53,29 +52,29 @@ struct Search {
 impl Search {
     /// Plays all histories that add up to `steps` steps to `start`.
     fn extend(&mut self, start: &Play, setup: Setup, steps: u32) {
-        for mut play in setup
-            .steps()
-            .into_iter()
-            .filter_map(|step| start.after(step))
-        {
+        let mut next_steps = setup.steps(start.is_running);
+        // A history in which the agent never runs shows nothing.
+        next_steps.retain(|step| start.is_running || steps > 1 || *step == Step::Agent);
+        for mut play in next_steps.into_iter().filter_map(|step| start.after(step)) {
             self.played += 1;
-            let mut result = PAUSES_MS.into_iter().try_for_each(|ms| {
-                play.run_until(ms, &mut self.states)?;
-                if steps > 1 {
-                    self.extend(&play, setup, steps - 1);
-                }
-                Ok(())
-            });
-            if result.is_ok() && play.is_undecided() {
-                result = play.run_until(LONGEST_WAIT_MS, &mut self.states);
-            }
-            if let Err(fault) = result {
-                match Exception::find(&play, setup, fault) {
-                    Some(kind) => *self.excepted.entry(kind).or_default() += 1,
-                    None => self.failed.push((play.history, setup, fault)),
-                }
+            if let Err(fault) = self.watch(&mut play, setup, steps) {
+                self.failed.push((play.history, setup, fault));
             }
         }
+    }
+
+    fn watch(&mut self, play: &mut Play, setup: Setup, steps: u32) -> Result<(), Fault> {
+        let mut elapsed_ms = 0;
+        for ms in PAUSES_MS.into_iter().filter(|_| steps > 1) {
+            play.run_until(ms, &mut self.states)?;
+            self.extend(play, setup, steps - 1);
+            elapsed_ms = ms;
+        }
+        while elapsed_ms < LONGEST_WAIT_MS && play.may_fail() {
+            elapsed_ms += 2_000;
+            play.run_until(elapsed_ms, &mut self.states)?;
+        }
+        Ok(())
     }
 }
 
@@ -92,11 +91,10 @@ fn search(is_ipv6: bool) {
 
     let Search {
         played,
-        excepted,
         mut failed,
         states,
     } = search;
-    println!("{played} histories, with the exceptions {excepted:?}");
+    println!("{played} histories");
     failed.sort_by_key(|(history, ..)| history.len());
     if let Some((history, setup, fault)) = failed.first() {
         panic!(
