@@ -6,9 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    Client, INTERFACE, MAX_HIDDEN_OUTAGE, Machine, PACE, WARM_UP, add_routes, on_link, remote,
-};
+use super::{Client, INTERFACE, Machine, PACE, WARM_UP, add_routes, on_link, remote};
 use crate::{
     frames::{
         arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,
@@ -17,6 +15,7 @@ use crate::{
     healing::{MAX_OUTAGE, status},
     lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Namespace, Network, wait_until},
     rig::{Rig, TIMEOUT},
+    tools::run_checked,
 };
 
 /// The longest outage of a sender that would lose nothing without the agent.
@@ -164,23 +163,50 @@ impl<'a> TwoMacs<'a> {
         self.first.close_ports();
     }
 
-    /// The second machine announces the addresses and serves nothing, while the first still serves.
-    pub fn announce_falsely(&mut self) {
+    /// The second machine takes over with an announcement, which the routers of `networks` miss. The
+    /// first goes on answering, as a former primary does, and the second does not serve yet.
+    pub fn begin_slow_failover(&mut self, networks: &[Network]) {
         self.second.set_hung(true);
         self.second.claim(&self.addresses);
-        self.fault =
-            Fault::starting_now("false announcement", MAX_HIDDEN_OUTAGE, MAX_HIDDEN_OUTAGE);
-        self.announce_second();
+        let lab = &self.rig.lab;
+        lab.while_routers_miss_broadcasts(networks.iter().copied(), || {
+            self.fault = Fault::starting_now("slow failover", MAX_HARM, MAX_HARM);
+            self.announce_second();
+            let mac = self.second.mac().to_string();
+            let last = self.addresses.last().unwrap().to_string();
+            // Once the host has followed the frames, they have passed the bridge.
+            wait_until(TIMEOUT, "the host to have the announced MAC", || {
+                let entry = run_checked(
+                    lab.node_netns()
+                        .command("ip")
+                        .args(["neigh", "show", &last]),
+                );
+                entry.contains(&mac).then_some(()).ok_or(entry)
+            })
+            .unwrap();
+        })
+        .unwrap();
     }
 
-    /// The second machine takes over with an announcement, but serves only after `delay`. Returns
-    /// at that time.
-    pub fn fail_over_slowly(&mut self, delay: Duration) {
-        self.announce_falsely();
-        self.first.set_hung(true);
+    /// Lets the second machine serve `delay` after [`TwoMacs::begin_slow_failover`], and asserts that
+    /// all senders have its answers at once.
+    pub fn end_slow_failover(&mut self, delay: Duration) {
         self.keep_sending_until(delay);
         self.second.set_hung(false);
         self.fault = Fault::starting_now("slow successor", MAX_HARM, MAX_HARM);
+        self.keep_sending_until(MAX_HARM);
+        for (name, client, _) in self.senders() {
+            let mut answers = client.answers();
+            answers.retain(|answer| answer.time > self.fault.start);
+            let is_former = answers
+                .iter()
+                .any(|answer| answer.signature == self.first.signature());
+            assert!(
+                !is_former,
+                "{self:?}: {name} uses the former holder\n{}",
+                status(self.rig)
+            );
+        }
     }
 
     /// Moves the addresses without an announcement, and waits until all senders have followed.

@@ -11,8 +11,8 @@ use neighsteer_tests::{
     rig::Rig,
 };
 
-/// Longer than the agent waits before it tries a next hop's previous MAC.
-const TIME_TO_FORWARD: Duration = Duration::from_secs(15);
+/// How long an announced machine takes to serve.
+const TIME_TO_SERVE: Duration = Duration::from_secs(15);
 /// By this time, Linux has usually given up a former holder's MAC without the agent's help.
 const ABSENCE: Duration = Duration::from_secs(35);
 
@@ -26,16 +26,18 @@ fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
     moved_virtual.move_silently();
     moved.move_silently();
 
-    let [mut missed, mut stolen, mut slow] =
-        [3, 4, 5].map(|number| TwoMacs::start(&rig, number, Role::Gateway));
+    let [mut missed, mut slow] = [3, 4].map(|number| TwoMacs::start(&rig, number, Role::Gateway));
+    let mut slow_vip = TwoMacs::start(&rig, 5, Role::Vips(1));
     let mut requesting = TwoMacs::start(&rig, 6, Role::Vips(1));
     let mut many = TwoMacs::start(&rig, 7, Role::Vips(8));
     many.warm_up();
     missed.fail_over_missed_by(&[Network::DEFAULT, Network(1)]);
     requesting.fail_over_with_request();
     wait_for_meter_refill();
-    stolen.announce_falsely();
-    slow.fail_over_slowly(TIME_TO_FORWARD);
+    slow.begin_slow_failover(&[]);
+    slow_vip.begin_slow_failover(&[Network(1)]);
+    slow.end_slow_failover(TIME_TO_SERVE);
+    slow_vip.end_slow_failover(TIME_TO_SERVE);
     // OVN's meter drops further copies of these announcements.
     many.fail_over_missed_by(&[Network(1)]);
 
@@ -47,7 +49,15 @@ fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
         moved_virtual.keep_sending_until(Duration::from_secs(2));
         moved_virtual.probe_as_router(Network(1));
     }
-    let cases = [missed, many, requesting, moved, moved_virtual, stolen, slow];
+    let cases = [
+        missed,
+        many,
+        requesting,
+        moved,
+        moved_virtual,
+        slow,
+        slow_vip,
+    ];
     assert_outages_within_limits(&rig, &cases);
 }
 

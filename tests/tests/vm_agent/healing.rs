@@ -1,5 +1,7 @@
 //! Tests that healing repairs stale MACs on the kernel datapath when the uplink is a Linux bond.
 
+use std::time::Duration;
+
 use neighsteer_tests::{
     failovers::{
         assert_misleading_failovers_heal,
@@ -37,14 +39,18 @@ fn stale_macs_are_healed_behind_bond() {
     assert_misleading_failovers_heal(&rig, Network(1));
 }
 
-/// A former gateway and a VIP's former holder answer ARP and NDP, and serve nothing.
+/// A former gateway and a VIP's former holder answer ARP and NDP, and serve nothing. Another former
+/// holder still answers traffic, while its successor starts slowly.
 fn assert_former_holders_get_no_traffic(rig: &Rig) {
     let mut gateway = TwoMacs::start(rig, 20, Role::Gateway);
     let mut vip = TwoMacs::start(rig, 21, Role::Vips(1));
+    let mut slow = TwoMacs::start(rig, 22, Role::Vips(1));
     vip.warm_up();
+    slow.begin_slow_failover(&[Network(1)]);
     vip.move_silently();
     gateway.fail_over_missed_by(&[Network(1)]);
     vip.warm_up();
     vip.bring_former_holder_back();
-    assert_outages_within_limits(rig, &[gateway, vip]);
+    slow.end_slow_failover(Duration::from_secs(15));
+    assert_outages_within_limits(rig, &[gateway, vip, slow]);
 }
