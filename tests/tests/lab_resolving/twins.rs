@@ -255,6 +255,15 @@ fn start_after_a_missed_announcement_spreads_no_former_holder() {
 }
 
 #[test]
+fn former_holder_that_answers_traffic_does_not_overrule_an_announcement() {
+    let case = parse_case(
+        "agent start; move a4 h1; talk a4 0-3,host 2; share a4 h2; hang a4 h2; hang a4 h1; \
+         refuse a4 h1 wrong-answers; miss a4 h2 0,1; talk a4 0-3 15; share a4 h2; talk a4 0-3 5",
+    );
+    assert_cases_pass(Release::LATEST, &[Mode::Heal], &[case]);
+}
+
+#[test]
 fn rare_sender_loses_only_its_first_packet_to_a_replaced_server() {
     assert_no_regression(&[
         "agent start; move a6 h1; ping a6 0; wait 3; move a6 h2; age a6 1; query a6 1 3",
