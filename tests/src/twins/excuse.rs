@@ -45,7 +45,7 @@ pub enum Limit {
     /// The agent probes the old MAC because a request, or a reply to an on-demand lookup, carried a
     /// MAC that differs from the rows. This never excuses loss or delay.
     OldMacProbes,
-    /// Healing probes within its [budget](super::budget). This never excuses loss or delay.
+    /// Healing probes within its budget. This never excuses loss or delay.
     HealingProbes,
     /// The agent probes a next hop that has not replied for a while. This never excuses loss or
     /// delay.
