@@ -88,9 +88,11 @@ impl NeighbourTable {
         let since = Millis(now.0.saturating_sub(MAX_PAUSE_MS));
         let is_outdated = |&mac: &Mac| {
             // Rows that the mirror leaves alone must not wait until a chance reply decides.
-            let is_undecided = view.is_mirrored(ip, mac) && schedule.entry.state == State::Stale;
+            let is_mirrored = view.is_mirrored(ip, mac);
+            let is_undecided = is_mirrored && schedule.entry.state == State::Stale;
             (is_undecided || self.next_hops.paths((ip, mac)).any(is_in_use))
                 && schedule.has_unasked_mac((ip, mac), since)
+                && (is_mirrored || !schedule.has_replied_since(mac))
         };
         if self.is_healing()
             && view.static_binding(ip).is_none()
@@ -283,6 +285,8 @@ impl NeighbourTable {
             destination: self.next_hops.deciding_path(ip, path, view, now).0,
             at: now,
             class: probe.class,
+            follows_one_packet: matches!(probe.trigger, Trigger::Silence(..))
+                && !traffic.is_repeated(),
             candidates,
         });
         entry.keep_until(now.after(HISTORY_MS));

@@ -52,6 +52,8 @@ pub(super) struct LastCheck {
     pub(super) destination: IpAddr,
     pub(super) at: Millis,
     pub(super) class: Class,
+    /// Whether a single unanswered packet has started the check.
+    pub(super) follows_one_packet: bool,
     pub(super) candidates: Candidates,
 }
 
@@ -243,6 +245,7 @@ impl Entry {
         Replaced {
             mac: old,
             is_announced: false,
+            is_confirmed: false,
             until: now.after(if is_given_up {
                 REPLY_WINDOW_MS
             } else {
@@ -289,6 +292,13 @@ impl Entry {
             }
             Event::Reply(mac) | Event::Stray(mac, Stray::Reply) => {
                 self.outage.take_if(|outage| outage.mac == mac);
+                let asked_at = self.last_check.map(|check| check.at).max(self.requested_at);
+                if let Some(replaced) = self.replaced.as_mut().filter(|it| it.mac != mac)
+                    && previous == State::Stale
+                    && asked_at.is_none_or(|at| now.since(at) > MIN_PAUSE_MS)
+                {
+                    replaced.is_confirmed = true;
+                }
                 if self
                     .state
                     .chosen_and_rejected()

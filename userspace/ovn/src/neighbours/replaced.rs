@@ -15,6 +15,9 @@ pub(super) struct Replaced {
     pub(super) mac: Mac,
     /// Whether only an announcement gave the MAC the address, and routers had another one.
     pub(super) is_announced: bool,
+    /// Whether the successor has replied to a request of the node's own, which would have found it
+    /// without the agent too.
+    pub(super) is_confirmed: bool,
     pub(super) at: Millis,
     /// When the address got its present successor.
     pub(super) successor_at: Millis,
@@ -32,6 +35,7 @@ impl Replaced {
         Self {
             mac,
             is_announced: true,
+            is_confirmed: false,
             at: now,
             successor_at: now,
             answered_path: None,
@@ -56,8 +60,9 @@ impl Replaced {
         traffic.is_some_and(|traffic| traffic.has_failed_since(self.at))
     }
 
+    /// Whether Linux may not have noticed the absence yet.
     pub(super) const fn is_recent(self, now: Millis) -> bool {
-        now.since(self.at) < SHORT_ABSENCE_MS
+        now.since(self.at) < SHORT_ABSENCE_MS && !self.is_confirmed
     }
 
     /// Whether the MAC gets `ip` back from `successor` if it replies. `is_router` is set if the

@@ -72,6 +72,25 @@ impl<V: View> Schedule<'_, V> {
         })
     }
 
+    /// Whether the routers have `mac` from its reply to a request of their own, after the last frame
+    /// that they can have missed. A host with two working MACs causes that.
+    pub(super) fn has_replied_since(&self, mac: Mac) -> bool {
+        let Self {
+            ip, entry, view, ..
+        } = *self;
+        let frames = entry
+            .announcements
+            .latest(ip, view)
+            .into_iter()
+            .chain(view.host_entry(ip));
+        let Some((preferred, at)) = frames.max_by_key(|(_, at)| *at) else {
+            return false;
+        };
+        let claim = view.other_claim(ip, preferred);
+        claim.is_some_and(|claim| claim.mac == mac && claim.at > at)
+            && entry.last_check.is_none_or(|check| check.at < at)
+    }
+
     /// Whether a check of `path` may start.
     pub(super) fn allows_check(&self, path: Path) -> bool {
         let Self { ip, view, now, .. } = *self;
@@ -89,7 +108,7 @@ impl<V: View> Schedule<'_, V> {
 
     /// Whether a single unanswered packet starts a check, so that a rare sender loses no second one.
     /// With steering, its router may never have resolved the MAC. The packet may be one-way, so a MAC
-    /// that has just replied or was checked lately gets no check.
+    /// that has just replied, or whose last check had the same cause, gets no check.
     pub(super) fn checks_first_packet(&self, (_, mac): Path, traffic: &Traffic) -> bool {
         let Self {
             ip,
@@ -102,9 +121,11 @@ impl<V: View> Schedule<'_, V> {
         let may_be_outdated = traffic.answers > 0
             || entry.announcements.announced(ip, view, now) == Some(mac)
             || last_frame.is_some_and(|frame| now.since(frame.at) > RECENT_MS);
-        may_be_outdated
-            && view.is_mirrored(ip, mac)
-            && entry.last_check.is_none_or(|check| check.mac != mac)
+        let is_steered = view.is_mirrored(ip, mac) || view.static_binding(ip).is_some();
+        let is_one_way = entry
+            .last_check
+            .is_some_and(|check| check.mac == mac && check.follows_one_packet);
+        may_be_outdated && is_steered && !is_one_way
     }
 
     /// Whether further checks would probably put a wrong MAC into rows for a moment. One such check

@@ -197,3 +197,25 @@ fn holder_that_is_away_for_seconds_gets_its_rows_back_from_a_former_primary() {
         world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, NEW_MAC)));
     }
 }
+
+#[test]
+fn host_with_two_working_macs_gets_no_probe_if_the_rows_disagree() {
+    let mut world = healthy(Mode::FanOut, 4, HOST, Host::two_way(OLD_MAC));
+    world.receive(HOST, Event::Claim(OLD_MAC));
+    world.advance_ms(500);
+    world
+        .hosts
+        .insert(HOST, [OLD_MAC, NEW_MAC].map(Host::two_way).into());
+    world.node.host_entries.clear();
+    world.host_streams.clear();
+    // OVN's meter keeps the second MAC's reply from the source.
+    world.receive(HOST, Event::Reply(NEW_MAC));
+    let source = world.port(0);
+    world
+        .node
+        .rows
+        .get_mut(&HOST)
+        .unwrap()
+        .insert(source, OLD_MAC);
+    assert_eq!(world.frames_in(60_000), []);
+}
