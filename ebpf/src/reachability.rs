@@ -108,8 +108,7 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
         &scope.ipv6
     };
     // All off-link destinations behind one MAC share a path.
-    let is_on_link = subnet.contains(remote);
-    if !is_on_link {
+    if !subnet.contains(remote) {
         remote = packet.unspecified();
     }
 
@@ -125,8 +124,8 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
     if scope.has_neighbours != 0 && (is_sent || role != PacketRole::Refusal) {
         let key = PathKey::new(scope.seed, remote, mac);
         // A rare sender must not lose a second packet, so its first is reported. TCP repeats its
-        // packets soon enough, and a next hop in use is probed anyway.
-        let reports_first = || is_on_link && !data::is_tcp(frame);
+        // packets soon enough.
+        let reports_first = || !data::is_tcp(frame);
         let report = unanswered(Report::UNANSWERED);
         is_new |= note_path(key, is_sent, role, report, reports_first);
     }
@@ -145,8 +144,8 @@ pub fn note_packet<F: Frame>(frame: &F, role: PacketRole) -> Option<(bool, Egres
 }
 
 /// Records a packet on a path, and queues `report` if the path is unanswered. If `reports_first`
-/// agrees, the path's first packet and the first after a pause are reported too. Returns whether the packet was sent on a
-/// path without a slot.
+/// agrees, the path's first packet and the first after a pause are reported too. Returns whether the
+/// packet was sent on a path without a slot.
 #[inline(always)]
 fn note_path(
     key: PathKey,
