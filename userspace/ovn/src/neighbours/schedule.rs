@@ -263,8 +263,9 @@ impl<V: View> Schedule<'_, V> {
     /// Returns the check that stands in for OVN's own probe of a silent `path`, if it is due.
     ///
     /// The replies to our probes keep the row fresh, so OVN does not ask all hosts. That matters only
-    /// if the MAC has taken the address from one that answered. If the host has an entry, the replies
-    /// to its probes keep the row fresh without the agent too.
+    /// if the MAC has taken the address from one that answered. If the host uses the address, the
+    /// replies to its probes keep the row fresh without the agent too. An entry does not show that for
+    /// a next hop, whose requests for the node create one.
     pub(super) fn check_in_place_of_ovn(&self, path: Path, since: Millis) -> Option<Probe> {
         let Self {
             ip,
@@ -290,7 +291,7 @@ impl<V: View> Schedule<'_, V> {
             && entry.failed_at(mac).is_none()
             && answered_at(mac).is_none_or(|at| at < previous_answer)
             && view.macs_in_use(ip).len() == 1
-            && view.host_entry(ip).is_none()
+            && (view.host_entry(ip).is_none() || self.next_hops.contains(ip))
             && view.static_binding(ip).is_none();
         is_due.then(|| Probe::new((ip, mac), Trigger::InPlaceOfOvn(path), Class::Conflict, now))
     }

@@ -11,6 +11,11 @@ fn healthy(mode: Mode, routers: usize, ip: IpAddr, host: Host) -> World {
     world
 }
 
+/// How long an announced MAC may serve nothing. For a next hop, OVN would then ask all hosts.
+fn time_to_serve_ms(ip: IpAddr) -> u64 {
+    if ip == GATEWAY { 75_000 } else { 700_000 }
+}
+
 impl World {
     fn all_have(&self, ip: IpAddr, mac: Mac) -> bool {
         self.all_rows_have(ip, mac) && self.node.host_mac(ip) == Some(mac)
@@ -37,7 +42,9 @@ fn routers_beyond_the_meter_follow_an_announcement_and_the_host_keeps_it() {
         world.advance_and_watch(2_500, |world| {
             assert_eq!(world.node.host_mac(ip), Some(NEW_MAC))
         });
-        world.advance_and_watch(120_000, |world| assert!(world.all_have(ip, NEW_MAC)));
+        world.advance_and_watch(time_to_serve_ms(ip), |world| {
+            assert!(world.all_have(ip, NEW_MAC));
+        });
     }
 }
 
@@ -146,7 +153,9 @@ fn announced_mac_keeps_the_address_while_it_replies_and_is_no_repair() {
         let mut world = healthy(mode, 31, ip, Host::two_way(OLD_MAC));
         world.announce_new_mac(ip, Host::two_way, Host::arp_only);
         world.advance_ms(4_000);
-        world.advance_and_watch(700_000, |world| assert!(world.all_have(ip, NEW_MAC)));
+        world.advance_and_watch(time_to_serve_ms(ip), |world| {
+            assert!(world.all_have(ip, NEW_MAC));
+        });
         assert_eq!(world.repairs, []);
     }
 }
@@ -180,6 +189,18 @@ fn one_request_to_all_hosts_stands_in_for_the_probe_of_ovn() {
             .into_iter()
             .filter(|frame| *frame == Frame::Request(ip));
         assert_eq!(requests.count(), 1);
+    }
+}
+
+#[test]
+fn gateway_gets_its_address_back_although_the_host_has_an_entry() {
+    for mode in MODES {
+        let mut world = healthy(mode, 4, GATEWAY, Host::two_way(OLD_MAC));
+        world.host_streams.clear();
+        world.receive(GATEWAY, Event::Reply(OLD_MAC));
+        world.announce_new_mac(GATEWAY, Host::two_way, Host::arp_only);
+        world.advance_ms(85_000);
+        world.advance_and_watch(120_000, |world| assert!(world.all_have(GATEWAY, OLD_MAC)));
     }
 }
 
