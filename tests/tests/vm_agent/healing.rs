@@ -50,7 +50,10 @@ fn assert_former_holders_get_no_traffic(rig: &Rig) {
     vip.move_silently();
     gateway.fail_over_missed_by(&[Network(1)]);
     vip.warm_up();
+    // After a shorter absence, Linux would still have the former holder's MAC.
+    vip.keep_sending_until(Duration::from_secs(12));
     vip.bring_former_holder_back();
     slow.end_slow_failover(Duration::from_secs(15));
+    vip.keep_sending_until(Duration::from_secs(8));
     assert_outages_within_limits(rig, &[gateway, vip, slow]);
 }
