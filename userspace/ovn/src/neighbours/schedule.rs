@@ -86,6 +86,8 @@ impl<V: View> Schedule<'_, V> {
         let Some((preferred, at)) = frames.max_by_key(|(_, at)| *at) else {
             return false;
         };
+        let requested_at = view.other_claim(ip, mac).and_then(|it| it.requested_at);
+        let at = at.max(requested_at.unwrap_or_default());
         let claim = view.other_claim(ip, preferred);
         claim.is_some_and(|claim| claim.mac == mac && claim.at > at)
             && entry.last_check.is_none_or(|check| check.at < at)
