@@ -137,6 +137,9 @@ impl NeighbourTable {
                 continue;
             }
             entry.replaced.take_if(|replaced| now >= replaced.until);
+            if let Some(replaced) = &mut entry.replaced {
+                replaced.take_silent_stand_in(now);
+            }
             if let Some(replaced) = entry.replaced.as_mut().filter(|it| it.due <= now) {
                 let pause_ms = (now.since(replaced.at) / 4).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
                 replaced.due = now.after(pause_ms);

@@ -228,6 +228,7 @@ impl Entry {
         {
             return Replaced {
                 successor_at: now,
+                silent_stand_in: Some(old).filter(|_| !earlier.is_recent(now)),
                 ..earlier
             };
         }
@@ -246,6 +247,7 @@ impl Entry {
             mac: old,
             is_announced: false,
             is_confirmed: false,
+            silent_stand_in: None,
             until: now.after(if is_given_up {
                 REPLY_WINDOW_MS
             } else {
@@ -269,6 +271,11 @@ impl Entry {
     ) {
         self.announcements
             .record(ip, event, previous.probed_mac(), view, now);
+        if let (Some(replaced), Event::Reply(mac) | Event::Stray(mac, _)) =
+            (&mut self.replaced, event)
+        {
+            replaced.silent_stand_in.take_if(|silent| *silent == mac);
+        }
         match event {
             // All routers would have learnt from this frame without the agent too.
             Event::Claim(mac) if previous.check().is_none_or(|(old, _)| old != mac) => {

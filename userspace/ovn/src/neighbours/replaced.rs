@@ -3,7 +3,10 @@
 
 use std::net::IpAddr;
 
-use super::inputs::{Path, View};
+use super::{
+    inputs::{Path, View},
+    outputs::REPLY_WINDOW_MS,
+};
 use crate::{base::time::Millis, ids::Mac};
 
 /// Linux usually keeps a MAC through an absence this short, so such a MAC always comes back.
@@ -18,6 +21,8 @@ pub(super) struct Replaced {
     /// Whether the successor has replied to a request of the node's own, which would have found it
     /// without the agent too.
     pub(super) is_confirmed: bool,
+    /// The previous successor, if it has not replied to the request that found the present one.
+    pub(super) silent_stand_in: Option<Mac>,
     pub(super) at: Millis,
     /// When the address got its present successor.
     pub(super) successor_at: Millis,
@@ -36,11 +41,22 @@ impl Replaced {
             mac,
             is_announced: true,
             is_confirmed: false,
+            silent_stand_in: None,
             at: now,
             successor_at: now,
             answered_path: None,
             until: now.after(SHORT_ABSENCE_MS),
             due: now.after(1_000),
+        }
+    }
+
+    /// Remembers the previous successor instead, once its reply is overdue. It has stopped replying
+    /// more recently, and may have been the owner with a virtual MAC.
+    pub(super) fn take_silent_stand_in(&mut self, now: Millis) {
+        let is_overdue = now.since(self.successor_at) >= REPLY_WINDOW_MS;
+        if let Some(mac) = self.silent_stand_in.take_if(|_| is_overdue) {
+            (self.mac, self.at, self.due) = (mac, self.successor_at, now);
+            self.is_confirmed = false;
         }
     }
 

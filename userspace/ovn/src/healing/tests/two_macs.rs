@@ -204,6 +204,22 @@ fn gateway_gets_its_address_back_although_the_host_has_an_entry() {
     }
 }
 
+#[test]
+fn successor_with_a_virtual_mac_gets_its_rows_back_from_a_proxy() {
+    for mode in MODES {
+        let mut world = healthy(mode, 4, GATEWAY, Host::two_way(OLD_MAC));
+        world.hosts.insert(GATEWAY, vec![Host::arp_only(NEW_MAC)]);
+        world.advance_ms(20_000);
+        world.hosts.insert(GATEWAY, vec![Host::arp_only(PROXY_MAC)]);
+        world.advance_ms(4_000);
+        world
+            .hosts
+            .insert(GATEWAY, [PROXY_MAC, NEW_MAC].map(Host::arp_only).into());
+        world.advance_ms(4_000);
+        assert!(world.all_rows_have(GATEWAY, NEW_MAC));
+    }
+}
+
 /// Linux does not notice so short an absence.
 #[test]
 fn holder_that_is_away_for_seconds_gets_its_rows_back_from_a_former_primary() {
