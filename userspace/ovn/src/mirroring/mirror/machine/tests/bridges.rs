@@ -138,7 +138,7 @@ fn rows_follow_router_to_another_bridge() {
         set_groups_and_sync(&mut set, between);
         set_groups_and_sync(&mut set, &after);
         assert_eq!(row_counts(&set), [1, 2]);
-        // A bridge whose steering starts anew leaves rows alone that disagree.
+        // A bridge whose steering restarts leaves rows alone that disagree.
         let expected = (!between.is_empty()).then(|| correction("c", 1, MAC_B));
         assert_eq!(take_writes(&mut set), Vec::from_iter(expected));
     }
