@@ -177,12 +177,35 @@ pub struct PathSlot {
 
 impl PathSlot {
     /// Whether a packet in the tick `now` is the first after a pause, on a path whose last exchange
-    /// was answered. Call this before [`PathSet::note_sent`].
+    /// was answered. Call this before [`Self::note_sent`].
     #[doc(hidden)]
     #[inline(always)]
     #[must_use]
     pub const fn ends_pause(&self, now: u32) -> bool {
         self.silent_since <= self.answered && now >= self.answered.wrapping_add(PAUSE_TICKS)
+    }
+
+    /// [`PathSet::note_sent`] for a path that has this slot.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub const fn note_sent(&mut self, is_attempt: bool, now: u32) -> bool {
+        if self.sent == now {
+            return false;
+        }
+        self.sent = now;
+        if self.silent_since <= self.answered {
+            // Everything so far was answered, so this packet may start a new period of silence.
+            if is_attempt || now > self.answered.wrapping_add(ACK_TICKS) {
+                self.silent_since = now;
+                self.next_report = now.wrapping_add(FIRST_REPORT_TICKS);
+            }
+            return false;
+        }
+        if now < self.next_report {
+            return false;
+        }
+        self.next_report = now.wrapping_add(REPORT_INTERVAL_TICKS);
+        true
     }
 }
 
@@ -209,23 +232,7 @@ impl PathSet {
             self.insert(id, now);
             return false;
         };
-        if slot.sent == now {
-            return false;
-        }
-        slot.sent = now;
-        if slot.silent_since <= slot.answered {
-            // Everything so far was answered, so this packet may start a new period of silence.
-            if is_attempt || now > slot.answered.wrapping_add(ACK_TICKS) {
-                slot.silent_since = now;
-                slot.next_report = now.wrapping_add(FIRST_REPORT_TICKS);
-            }
-            return false;
-        }
-        if now < slot.next_report {
-            return false;
-        }
-        slot.next_report = now.wrapping_add(REPORT_INTERVAL_TICKS);
-        true
+        slot.note_sent(is_attempt, now)
     }
 
     /// Records an incoming packet. This never allocates a slot, so remote hosts cannot fill the
@@ -241,9 +248,10 @@ impl PathSet {
     }
 
     /// Assigns the least recently used slot to a new path. Active paths are never evicted, even if
-    /// a tenant runs a scan.
+    /// a tenant runs a scan. Returns whether the path has got a slot.
+    #[doc(hidden)]
     #[inline(always)]
-    pub(crate) fn insert(&mut self, id: u32, now: u32) {
+    pub fn insert(&mut self, id: u32, now: u32) -> bool {
         if let Some(oldest) = self.slots.iter_mut().min_by_key(|slot| slot.sent)
             && now >= oldest.sent.wrapping_add(IDLE_TICKS)
         {
@@ -255,7 +263,9 @@ impl PathSet {
                 silent_since: now,
                 next_report: now.wrapping_add(FIRST_REPORT_TICKS),
             };
+            return true;
         }
+        false
     }
 }
 

@@ -105,7 +105,7 @@ fn tc_note_other(context: TcContext) {
     } else {
         PacketRole::Data
     };
-    tc_note_path_and_peer(context, role);
+    tc_note_path_and_peer(context, role.hide_from_verifier());
 }
 
 /// Returns whether [`attempts`] has recorded the packet as an attempt or an answer.
@@ -321,11 +321,7 @@ fn note_sender<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<bo
         }
     } else if is_uplink() {
         if scratch.vlan() == gateway_vlan {
-            let lacks_override = scratch.headers()?.lacks_override(&frame);
-            let target = scratch.headers()?.target_bytes(&frame);
-            let asks_for_node = target.is_some_and(reachability::is_node_address);
-            let kind = scratch.verdict()?.kind;
-            reachability::note_reply(kind, &scratch.sender(), lacks_override, asks_for_node);
+            reachability::note_reply(scratch, &frame);
         }
         mac_changes::note_sender(
             context,

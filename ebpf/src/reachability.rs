@@ -3,7 +3,7 @@
 //! See [`neighsteer_common::reachability`] for what a path is. A probe is an ARP request or NS that
 //! the agent sends to check a neighbour.
 
-use core::ptr;
+use core::{arch::asm, mem, ptr};
 
 use aya_ebpf::{
     bindings::BPF_RB_AVAIL_DATA,
@@ -12,14 +12,14 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Frame, Kind, MessageRole, Sender, data,
+    Frame, Kind, MessageRole, data,
     reachability::{
         Addresses, PATH_REPORTS_BYTES, PATH_SETS, PROBED_MAX_ENTRIES, PathKey, PathSet, REPLACED,
         Report, SENT_ARP, SENT_NDP, Scope, SentFrames, TICK_SHIFT, address,
     },
 };
 
-use crate::{clock, mac_number, settings::mac_and_vlan};
+use crate::{clock, mac_number, recognise::Scratch, settings::mac_and_vlan};
 
 /// Selects the paths to track. Nothing is tracked until the agent writes a non-zero seed.
 #[btf_map]
@@ -45,6 +45,7 @@ static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
 
 /// What a packet means for its path.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
 pub enum PacketRole {
     /// A TCP SYN or an echo request, which calls for a reply, or that reply.
     Attempt,
@@ -52,6 +53,21 @@ pub enum PacketRole {
     Refusal,
     /// Any other packet.
     Data,
+}
+
+impl PacketRole {
+    /// Returns the same role. The verifier does not follow a division, so it checks the code that
+    /// uses the result once, and not once for each role.
+    #[inline(always)]
+    #[must_use]
+    pub fn hide_from_verifier(self) -> Self {
+        let mut number = self as u64;
+        // SAFETY: a division by 1 changes nothing, so the number is still that of a role.
+        unsafe {
+            asm!("{} /= 1", inout(reg) number, options(pure, nomem, nostack));
+            mem::transmute::<u8, Self>(number as u8)
+        }
+    }
 }
 
 /// Which end of a packet may be an EgressIP of this node.
@@ -165,12 +181,16 @@ fn note_path(
         set.note_received(key.id, now);
         return false;
     }
-    let slot = set.find(key.id);
-    let is_new = slot.is_none();
-    let ends_pause = slot.is_some_and(|slot| slot.ends_pause(now));
-    let is_unanswered = set.note_sent(key.id, role == PacketRole::Attempt, now);
-    // A path that finds no free slot is new with each packet.
-    let is_first = ends_pause || (is_new && set.find(key.id).is_some());
+    // Search the set only once: the verifier follows each combination of slots.
+    let (is_new, is_first, is_unanswered) = match set.find(key.id) {
+        Some(slot) => {
+            let ends_pause = slot.ends_pause(now);
+            let is_unanswered = slot.note_sent(role == PacketRole::Attempt, now);
+            (false, ends_pause, is_unanswered)
+        }
+        // A path that finds no free slot is new with each packet, and is not reported.
+        None => (true, set.insert(key.id, now), false),
+    };
     if is_unanswered || (is_first && reports_first()) {
         queue_report(report, Room::Half);
     }
@@ -204,7 +224,7 @@ pub fn is_replaced(address: [u8; 16], mac: [u8; 6]) -> bool {
 
 /// Whether `target` is the node's address.
 #[inline(always)]
-pub fn is_node_address(target: [u8; 16]) -> bool {
+fn is_node_address(target: [u8; 16]) -> bool {
     let [high, low] = address(target);
     let is_node = |node: &[u64; 2]| (high ^ node[0]) | (low ^ node[1]) == 0;
     PATH_SCOPE
@@ -217,21 +237,20 @@ pub fn is_node_address(target: [u8; 16]) -> bool {
 ///
 /// Returns `None` if nothing was reported.
 #[inline(always)]
-pub fn note_reply(
-    kind: Kind,
-    sender: &Sender,
-    lacks_override: bool,
-    asks_for_node: bool,
-) -> Option<()> {
-    let kind = match (kind, sender.act) {
-        (_, MessageRole::Answers) if lacks_override => Report::REPLY_WITHOUT_OVERRIDE,
-        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
-        (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
-        _ if asks_for_node => Report::REQUEST_FOR_NODE,
-        _ => return None,
-    };
+pub fn note_reply<F: Frame>(scratch: Scratch, frame: &F) -> Option<()> {
+    let sender = scratch.sender();
     // SAFETY: map values remain valid while the program runs.
     let probed_mac = unsafe { *PROBED.get_ptr_mut(sender.address)? };
+    let headers = scratch.headers()?;
+    let kind = match (scratch.verdict()?.kind, sender.act) {
+        (_, MessageRole::Answers) if headers.lacks_override(frame) => {
+            Report::REPLY_WITHOUT_OVERRIDE
+        }
+        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
+        (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
+        _ if is_node_address(headers.target_bytes(frame)?) => Report::REQUEST_FOR_NODE,
+        _ => return None,
+    };
     let mac = mac_number(sender.mac);
     let reply = Report {
         remote: address(sender.address),
