@@ -22,7 +22,8 @@ pub struct Claim {
     /// The increase in the current reading, as `[requests, replies, announcements]`.
     pub(super) new_frames: [u64; 3],
     /// Roughly when this MAC last sent an announcement. This is the time of its last frame of any
-    /// kind in the reading that counted the announcement.
+    /// kind in the reading that counted the announcement, or of its first frame if that reading
+    /// covered a long time.
     pub(super) announced_at: Option<Millis>,
     /// The same for a request.
     requested_at: Option<Millis>,
@@ -51,16 +52,20 @@ impl Claim {
                 .is_some_and(|(replied_at, read_at)| replied_at >= read_at);
             replies = if has_new_reply { 1 } else { 0 };
         }
-        let announced_at = if announcements > 0 {
-            Some(sender.last)
+        // Pinned counters can be days old. A former holder's latest request must not date its
+        // announcement, which would then outrank that of its successor.
+        let has_other_frames = sender.frames != [0, 0, announcements];
+        let is_undated = has_other_frames && sender.last.since(sender.first) > RECENT_MS;
+        let announced_at = if is_undated {
+            sender.first
         } else {
-            None
+            sender.last
         };
         Self {
             total: sender.clone(),
             last_counts: sender.frames,
             new_frames: [requests, replies, announcements],
-            announced_at,
+            announced_at: (announcements > 0).then_some(announced_at),
             requested_at: (requests > 0 && !was_active_before).then_some(sender.last),
             was_sent_on_uplink: sender.port.is_none(),
         }
@@ -133,5 +138,36 @@ impl Claim {
         }
         self.new_frames = increase;
         increase
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::ids::Mac;
+
+    #[test]
+    fn later_requests_do_not_date_an_announcement_from_before_a_restart() {
+        let last_announcement = |frames| {
+            let sender = SenderCounts {
+                place: VlanAddress {
+                    vlan: 0,
+                    address: Ipv4Addr::new(172, 18, 0, 9).into(),
+                },
+                mac: Mac([2, 0, 0, 0, 0, 9]),
+                is_proxied: false,
+                port: Some("eth0".into()),
+                frames,
+                first: Millis(1_000),
+                last: Millis(900_000),
+                last_answer: None,
+            };
+            Claim::new(&sender, None).last_announcement()
+        };
+        assert_eq!(last_announcement([30, 0, 1]), Some(Millis(1_000)));
+        assert_eq!(last_announcement([0, 0, 2]), Some(Millis(900_000)));
+        assert_eq!(last_announcement([30, 0, 0]), None);
     }
 }
