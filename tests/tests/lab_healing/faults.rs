@@ -117,7 +117,7 @@ fn routers_heal_after_meter_drops_announcement() {
         }
     });
 
-    let _agent = healing_agent(&rig, &["--heal"]);
+    let mut agent = healing_agent(&rig, &["--heal"]);
     let streams = routed_streams(&rig, Network(40));
     let fault_time = set_gateway_mac(&rig, OTHER_MAC);
     let announcement = arp_announcement(OTHER_MAC, GATEWAY_IPV4);
@@ -126,14 +126,10 @@ fn routers_heal_after_meter_drops_announcement() {
         .unwrap();
     assert_recovered(&rig, &streams, fault_time);
 
-    // Routers that follow an announcement before their traffic starts a check count as no repair.
-    eventually("the announced MAC on each router", || {
-        let rows = rows();
-        let count = rows
-            .iter()
-            .filter(|row| row.mac == OTHER_MAC.to_string())
-            .count();
-        (count == 41).then_some(()).ok_or(count)
-    });
+    let repair = format!("repaired a stale MAC: {GATEWAY_IPV4} answers at {OTHER_MAC}");
+    agent
+        .wait_for_log(&repair, neighsteer_tests::rig::TIMEOUT)
+        .unwrap();
+    assert!(rows().iter().all(|row| row.mac == OTHER_MAC.to_string()));
     assert_no_incident(&rig);
 }

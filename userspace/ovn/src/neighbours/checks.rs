@@ -358,6 +358,23 @@ impl NeighbourTable {
         entry.state.check().is_some() && entry.state.probed_mac() != entry.candidates().first()
     }
 
+    /// Returns since when the traffic to the old MAC of a move has had no answers, if healing has
+    /// checked that MAC. A check of rows that disagree can begin before the traffic shows this.
+    pub(crate) fn interrupted_since(
+        &self,
+        moved: Move,
+        view: &impl View,
+        now: Millis,
+    ) -> Option<Millis> {
+        let check = self.entry(moved.ip).last_check?;
+        let traffic = view.traffic((check.destination, moved.old_mac))?;
+        let is_interrupted = check.mac == moved.old_mac
+            && moved.at.since(check.at) < RECENT_MS
+            && traffic.answers > 0
+            && traffic.is_silent(now);
+        traffic.silent_since.filter(|_| is_interrupted)
+    }
+
     /// Whether the new MAC of a move has had traffic that the address used to answer, and has answered
     /// none.
     pub(crate) fn is_silent_successor(&self, moved: Move, view: &impl View) -> bool {
