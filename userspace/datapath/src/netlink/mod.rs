@@ -27,5 +27,5 @@ pub use neighbour::neighbours;
 #[doc(hidden)]
 pub use neighbour::{all_neighbours, replace_neighbour};
 #[doc(hidden)]
-pub use neighbour_watch::watch_neighbours;
+pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
 pub use watch::{LinkWatch, LinkWatchEnded};

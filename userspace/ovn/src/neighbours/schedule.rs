@@ -25,6 +25,8 @@ const CHECK_BURST: u64 = 8;
 const DISTURBING_PAUSE_MS: u64 = 60_000;
 /// The pause between requests in place of OVN's own probe, which comes after 56 to 112 s.
 const OVN_PROBE_MS: u64 = 80_000;
+/// How long Linux uses a new MAC before it probes it (`delay_first_probe_time`).
+const LINUX_DELAY_MS: u64 = 5_000;
 /// Number of requests sent to all hosts, and their retransmission timeout.
 const MAX_MULTICAST_SOLICIT: u8 = 2;
 const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
@@ -72,18 +74,22 @@ impl<V: View> Schedule<'_, V> {
         })
     }
 
+    /// The last announcement, or the last change of the host's entry if that is later.
+    fn last_learnt(&self) -> Option<(Mac, Millis)> {
+        let announcement = self.entry.announcements.latest(self.ip, self.view);
+        let frames = announcement
+            .into_iter()
+            .chain(self.view.host_entry(self.ip));
+        frames.max_by_key(|(_, at)| *at)
+    }
+
     /// Whether the routers have `mac` from its reply to a request of their own, after the last frame
     /// that they can have missed. A host with two working MACs causes that.
     pub(super) fn has_replied_since(&self, mac: Mac) -> bool {
         let Self {
             ip, entry, view, ..
         } = *self;
-        let frames = entry
-            .announcements
-            .latest(ip, view)
-            .into_iter()
-            .chain(view.host_entry(ip));
-        let Some((preferred, at)) = frames.max_by_key(|(_, at)| *at) else {
+        let Some((preferred, at)) = self.last_learnt() else {
             return false;
         };
         let requested_at = view.other_claim(ip, mac).and_then(|it| it.requested_at);
@@ -155,36 +161,38 @@ impl<V: View> Schedule<'_, V> {
     }
 
     /// When a path to `mac` that has been silent since `since` is due for its next check, or `None`
-    /// if it has had none in this silence, or another MAC has sent a frame since.
+    /// if it has had none in this silence, or another MAC has sent a frame since `mac` last did.
     fn recheck_at(&self, mac: Mac, traffic: &Traffic, since: Millis) -> Option<Millis> {
         let check = self.entry.last_check.filter(|check| check.mac == mac)?;
         let claim = self.view.other_claim(self.ip, mac);
-        let is_claimed = self.entry.pace.disturbing_checks == 0
-            && claim.is_some_and(|claim| claim.at > check.at);
-        // Linux probes a new MAC after 5 s. Our probe puts that off, so the pauses start again.
-        let host_changed_at = claim.and(self.view.host_entry(self.ip)).map(|(_, at)| at);
-        let new_at = self
-            .entry
-            .pace
-            .followed_at
-            .max(host_changed_at.unwrap_or_default());
-        // Traffic that has never had an answer is probably one-way.
-        let start = if traffic.answers == 0 {
-            new_at
-        } else {
-            new_at.max(since)
-        };
+        let own_frame = self.last_learnt().filter(|(sender, _)| *sender == mac);
+        let seen_at = own_frame.map_or(check.at, |(_, at)| at.max(check.at));
+        let is_claimed =
+            self.entry.pace.disturbing_checks == 0 && claim.is_some_and(|claim| claim.at > seen_at);
         let pause_ms = if is_claimed || traffic.is_answered_after(check.at) || check.at < since {
             return None;
         } else if self.is_disturbed_by_checks() {
             DISTURBING_PAUSE_MS
         } else if check.at.since(since) < MIN_PAUSE_MS / 2 {
             return None;
+        } else if traffic.answers == 0 {
+            // Traffic that has never had an answer is probably one-way.
+            MAX_PAUSE_MS
         } else {
             // A pause as long as the silence before the last check doubles each time.
-            check.at.since(start).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS)
+            check.at.since(since).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS)
         };
-        Some(check.at.after(pause_ms))
+        // Linux probes a new MAC after a delay. A check during that delay cancels Linux's probe, so
+        // another check takes its place.
+        let host_changed_at = claim.and(self.view.host_entry(self.ip)).map(|(_, at)| at);
+        let followed_at = self.entry.pace.followed_at;
+        let new_at = followed_at.max(host_changed_at.unwrap_or_default());
+        let linux_probe_at = new_at.after(LINUX_DELAY_MS);
+        let due = check.at.after(pause_ms);
+        if (new_at..linux_probe_at).contains(&check.at) && !self.is_disturbed_by_checks() {
+            return Some(due.min(linux_probe_at));
+        }
+        Some(due)
     }
 
     /// Returns the probe that starts the next check of a path that has been silent since `since`.
@@ -266,8 +274,7 @@ impl<V: View> Schedule<'_, V> {
     ///
     /// The replies to our probes keep the row fresh, so OVN does not ask all hosts. That matters only
     /// if the MAC has taken the address from one that answered. If the host uses the address, the
-    /// replies to its probes keep the row fresh without the agent too. An entry does not show that for
-    /// a next hop, whose requests for the node create one.
+    /// replies to its probes keep the row fresh without the agent too.
     pub(super) fn check_in_place_of_ovn(&self, path: Path, since: Millis) -> Option<Probe> {
         let Self {
             ip,
@@ -289,11 +296,17 @@ impl<V: View> Schedule<'_, V> {
         }
         let answered_at = |mac| view.traffic((destination, mac))?.answered_at;
         let previous_answer = answered_at(view.other_claim(ip, mac)?.mac)?;
+        // Every host has an entry for its gateway, so for a next hop only a known use counts.
+        let is_probed_by_host = if self.next_hops.contains(ip) {
+            view.is_used_by_host(ip)
+        } else {
+            view.host_entry(ip).is_some()
+        };
         let is_due = entry.is_idle()
             && entry.failed_at(mac).is_none()
             && answered_at(mac).is_none_or(|at| at < previous_answer)
             && view.macs_in_use(ip).len() == 1
-            && (view.host_entry(ip).is_none() || self.next_hops.contains(ip))
+            && !is_probed_by_host
             && view.static_binding(ip).is_none();
         is_due.then(|| Probe::new((ip, mac), Trigger::InPlaceOfOvn(path), Class::Conflict, now))
     }

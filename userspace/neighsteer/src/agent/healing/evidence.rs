@@ -14,7 +14,7 @@ use std::{
 };
 
 use neighsteer_common::peers::SUMMARY_MAC;
-use neighsteer_datapath::netlink::watch_neighbours;
+use neighsteer_datapath::netlink::{WatchedNeighbour, watch_neighbours};
 use neighsteer_ovn::{
     healing::Peers,
     neighbours::{NeighbourTable, Path, Traffic},
@@ -23,7 +23,7 @@ use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::watch,
     task::{JoinSet, spawn_blocking},
-    time::{Instant, timeout},
+    time::timeout,
 };
 
 use crate::{
@@ -39,7 +39,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-type HostEntries = BTreeMap<IpAddr, (Mac, Instant)>;
+type HostEntries = BTreeMap<IpAddr, WatchedNeighbour>;
 
 /// Maximum number of reports per read. This exceeds the ring buffer's capacity, so a read always
 /// drains everything queued before it began.
@@ -106,9 +106,19 @@ impl Evidence {
 
     /// Returns the MAC in the host's entry, and when it got there.
     pub(super) fn host_entry(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
+        let entry = self.watched_neighbour(ip)?;
+        Some((entry.mac, self.clock.time_of(entry.since.into_std())))
+    }
+
+    /// Whether the host is known to have sent a packet to the MAC in its entry.
+    pub(super) fn is_used_by_host(&self, ip: IpAddr) -> bool {
+        self.watched_neighbour(ip)
+            .is_some_and(|entry| entry.is_used)
+    }
+
+    fn watched_neighbour(&self, ip: IpAddr) -> Option<WatchedNeighbour> {
         let (_, entries) = self.host_entries.as_ref()?;
-        let (mac, since) = *entries.borrow().get(&ip)?;
-        Some((mac, self.clock.time_of(since.into_std())))
+        entries.borrow().get(&ip).copied()
     }
 
     /// Reopens the uplink's maps if they have changed, and configures which traffic the program

@@ -191,6 +191,10 @@ impl View for NodeView<'_> {
         self.evidence.host_entry(ip)
     }
 
+    fn is_used_by_host(&self, ip: IpAddr) -> bool {
+        self.evidence.is_used_by_host(ip)
+    }
+
     fn last_announcement(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
         self.inputs.monitor.last_announcement(self.group, ip)
     }

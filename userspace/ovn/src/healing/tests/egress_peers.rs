@@ -1,6 +1,6 @@
 //! Tests that dead servers and one-way traffic are not taken for a stale MAC of an EgressIP.
 
-use super::{node::Peer, world::Stream, *};
+use super::{hosts::Stream, node::Peer, *};
 
 const EGRESS_IP: IpAddr = ip(60);
 const SYSLOG: Stream = silent(Peer::Udp(514));

@@ -11,11 +11,6 @@ fn healthy(mode: Mode, routers: usize, ip: IpAddr, host: Host) -> World {
     world
 }
 
-/// How long an announced MAC may serve nothing. For a next hop, OVN would then ask all hosts.
-fn time_to_serve_ms(ip: IpAddr) -> u64 {
-    if ip == GATEWAY { 75_000 } else { 700_000 }
-}
-
 impl World {
     fn all_have(&self, ip: IpAddr, mac: Mac) -> bool {
         self.all_rows_have(ip, mac) && self.node.host_mac(ip) == Some(mac)
@@ -42,7 +37,7 @@ fn routers_beyond_the_meter_follow_an_announcement_and_the_host_keeps_it() {
         world.advance_and_watch(2_500, |world| {
             assert_eq!(world.node.host_mac(ip), Some(NEW_MAC))
         });
-        world.advance_and_watch(time_to_serve_ms(ip), |world| {
+        world.advance_and_watch(700_000, |world| {
             assert!(world.all_have(ip, NEW_MAC));
         });
     }
@@ -153,7 +148,7 @@ fn announced_mac_keeps_the_address_while_it_replies_and_is_no_repair() {
         let mut world = healthy(mode, 31, ip, Host::two_way(OLD_MAC));
         world.announce_new_mac(ip, Host::two_way, Host::arp_only);
         world.advance_ms(4_000);
-        world.advance_and_watch(time_to_serve_ms(ip), |world| {
+        world.advance_and_watch(700_000, |world| {
             assert!(world.all_have(ip, NEW_MAC));
         });
         assert_eq!(world.repairs, []);
@@ -193,7 +188,7 @@ fn one_request_to_all_hosts_stands_in_for_the_probe_of_ovn() {
 }
 
 #[test]
-fn gateway_gets_its_address_back_although_the_host_has_an_entry() {
+fn gateway_gets_its_address_back_although_the_host_has_an_idle_entry() {
     for mode in MODES {
         let mut world = healthy(mode, 4, GATEWAY, Host::two_way(OLD_MAC));
         world.host_streams.clear();
@@ -255,4 +250,41 @@ fn host_with_two_working_macs_gets_no_probe_if_the_rows_disagree() {
         .unwrap()
         .insert(source, OLD_MAC);
     assert_eq!(world.frames_in(60_000), []);
+}
+
+/// The second NIC hands the packets to the first, which answers them.
+#[test]
+fn host_whose_two_macs_take_turns_gets_at_most_three_probes_a_minute() {
+    for mode in MODES {
+        let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
+        let nics = [Host::two_way(OLD_MAC), Host::arp_only(NEW_MAC)];
+        world.hosts.insert(HOST, nics.into());
+        for minute in 0..5 {
+            let mut frames = Vec::new();
+            for mac in [NEW_MAC, OLD_MAC].repeat(6) {
+                // Unlike a request, an announcement creates no entry in the host.
+                world.node.add_host_entry(HOST);
+                world.receive(HOST, Event::Claim(mac));
+                frames.extend(world.frames_in(5_000));
+            }
+            assert!(frames.len() <= 3, "{mode:?} {minute}: {frames:?}");
+        }
+    }
+}
+
+#[test]
+fn routers_that_have_missed_an_announcement_count_as_repaired_if_they_have_lost_traffic() {
+    // The monitor reads the announcement before or after the traffic has started a check.
+    for (ip, delay_ms) in [HOST, GATEWAY]
+        .into_iter()
+        .flat_map(|ip| [0, 400, 1_000].map(|ms| (ip, ms)))
+    {
+        let mut world = healthy(Mode::FanOut, 31, ip, Host::two_way(OLD_MAC));
+        world.advance_ms(delay_ms);
+        world.hosts.insert(ip, vec![Host::two_way(NEW_MAC)]);
+        world.receive(ip, Event::Claim(NEW_MAC));
+        world.advance_ms(10_000);
+        assert!(world.all_have(ip, NEW_MAC));
+        assert_eq!(world.repairs.len(), 1, "{ip} {delay_ms}");
+    }
 }

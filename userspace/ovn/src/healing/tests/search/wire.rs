@@ -2,8 +2,8 @@
 //! hosts.
 
 use super::super::{
+    hosts::Stream,
     node::{Peer, linux_frame},
-    world::Stream,
     *,
 };
 use crate::{
