@@ -108,9 +108,8 @@ fn status_and_cleanup_report_correct_flow_counts() {
         "{BRIDGE}: {} flows deleted",
         steering_count + fallback_flows.len()
     );
-    for expected in [&*deleted_total, "unlike `status`, this counts fallback"] {
-        assert!(cleanup.contains(expected), "{expected}: {cleanup}");
-    }
+    assert!(cleanup.contains(&deleted_total), "{cleanup}");
+    assert!(!cleanup.contains("`status`"), "{cleanup}");
 }
 
 #[test]

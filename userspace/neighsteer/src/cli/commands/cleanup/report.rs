@@ -147,15 +147,6 @@ fn print_bridges(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
             count(bridge.meters_deleted, "meter")
         )?;
     }
-    // Explain why other tools show different counts. A "lasting" flow is installed as two OpenFlow
-    // entries, in a form that ovnkube-node's `replace-flows` cannot delete.
-    if report.bridges.iter().any(|bridge| bridge.flows_deleted > 0) {
-        writeln!(
-            output,
-            "unlike `status`, this counts fallback, redirect and shared lookup flows too; \
-             ovs-ofctl shows two entries for each flow that is protected from `replace-flows`"
-        )?;
-    }
     Ok(())
 }
 
