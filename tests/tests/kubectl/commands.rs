@@ -41,7 +41,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
     plugin.run("status").expect(
         EXIT_FAULT,
         &[
-            "NOT OK: agent 0.1.0 on node-003 is steering (NOT OK on 2 of 5 nodes)\n\
+            "NOT OK: database OVN_Southbound is disconnected (on node-003; NOT OK on 2 of 5 nodes)\n\
          NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-003 0.1.0 - 11 steering 1 1\n",
             "node-000 0.1.0 - 11 observing 0 0\n\
          node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\n",
@@ -282,7 +282,7 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
             "node-003 br-ex 11 steered - 59 - 0 0",
             "node-004 br-ex 11 - - 0 - 0 1",
             "node-005 - - - - - - 3 0 - -",
-            "1 of 6 nodes over the limit of 4,096 resubmits, 1 near it",
+            "1 of 6 nodes is over the limit of 4,096 resubmits, and 1 is near it",
             "node-005: doctor: ovn-northd: it is down; to do: start it",
             "node-005: dry run: no database",
             "node-004: dry run: bridge br-ex: another program steers it",
@@ -290,7 +290,7 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
     );
     plugin
         .run("check --node node-000,node-003")
-        .expect(EXIT_OK, &["0 of 2 nodes over", "2 not assessed"]);
+        .expect(EXIT_OK, &["0 of 2 nodes are over", "2 cannot be assessed"]);
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn check_shows_audit_verdict_and_headroom() {
         // Columns: NODE BRIDGE NETWORKS STEP AT-ONCE RESUBMITS ROOM
         "node-000 br-ex 11 nothing - 639 14",
         "node-001 br-ex 11 steer - 639 0",
-        "1 of 2 nodes in need of steering, 0 will need it soon\n",
+        "1 of 2 nodes needs steering, and 0 will need it soon\n",
     ];
     plugin.run("check").expect(EXIT_OK, &lines);
 }

@@ -411,6 +411,27 @@ fn status_does_not_pass_a_refused_reload_or_a_node_without_usable_bridge() {
 }
 
 #[test]
+fn status_waits_until_the_agent_has_loaded_its_file() {
+    static QUERIES: AtomicUsize = AtomicUsize::new(0);
+    let plugin = Plugin::new(cluster(1, |_, _| {
+        let mut status = recorded("status");
+        status["problems"] = json!([]);
+        status["settings"] = match QUERIES.fetch_add(1, Ordering::SeqCst) {
+            0 | 1 => json!({"state": "changed", "reason": "the file has new settings"}),
+            _ => json!({"state": "applied", "reason": null}),
+        };
+        json_reply(&status, EXIT_OK)
+    }));
+    let statement = "NOT OK: the file has new settings (on node-000)\n";
+    plugin
+        .run("status --wait=0")
+        .expect(EXIT_FAULT, &[statement]);
+    plugin
+        .run("status --wait")
+        .expect(EXIT_OK, &["waiting: no healthy agent on node-000"]);
+}
+
+#[test]
 fn status_begins_with_the_statement_of_the_worst_agent() {
     let plugin = Plugin::new(cluster(3, |number, _| {
         let (level, kind) = [
@@ -419,17 +440,29 @@ fn status_begins_with_the_statement_of_the_worst_agent() {
             ("NOT OK", "critical-incident"),
         ][number];
         let mut status = recorded("status");
-        let items = json!([{"kind": kind, "text": "br-ex needs steering", "details": []}]);
+        let items = json!([{"kind": kind, "text": format!("a {kind}"), "details": []}]);
         status["problems"] = json!([]);
         status["health"] = json!({"level": level, "summary": node(number), "items": items});
         json_reply(&status, EXIT_OK)
     }));
     for (line, code, statement) in [
-        ("status", EXIT_FAULT, "NOT OK: node-002 (NOT OK on 2 of 3"),
-        ("status --node node-000", EXIT_OK, "WARNING: node-000\n"),
-        ("status --wait=0", EXIT_OK, "WARNING: node-002; --wait does"),
+        (
+            "status",
+            EXIT_FAULT,
+            "NOT OK: a critical-incident (on node-002; NOT OK on 2 of 3",
+        ),
+        (
+            "status --node node-000",
+            EXIT_OK,
+            "WARNING: a warning (on node-000)\n",
+        ),
+        (
+            "status --wait=0",
+            EXIT_OK,
+            "WARNING: a critical-incident (on node-002; WARNING on 3 of 3 nodes); --wait does",
+        ),
     ] {
-        let warning = "warnings:\n node-000: br-ex needs steering";
+        let warning = "warnings:\n node-000: a warning";
         let text = plugin.run(line).expect(code, &[warning]).stdout;
         assert!(text.starts_with(statement), "{text}");
     }

@@ -18,6 +18,7 @@ mod probes;
 mod replaced;
 mod rig;
 mod settings;
+mod settings_gate;
 mod starts;
 mod steering;
 mod watching;

@@ -1,6 +1,7 @@
 //! End-to-end tests that run the diagnostic commands (`audit`, `doctor`, `why`, `bundle` and
 //! others) against a lab node.
 
+mod agreement;
 mod audit;
 mod bpftool;
 mod bundle;

@@ -179,7 +179,8 @@ fn page_begins_like_status_when_the_northbound_database_is_lost() {
     wait_for_text(&mut browser, "header .problem", problem, || {});
     let status = String::from_utf8(rig.query(&["status"]).output().unwrap().stdout).unwrap();
     assert!(
-        status.starts_with("NOT OK") && status.contains(problem),
+        status.starts_with("NOT OK: database OVN_Northbound is disconnected")
+            && status.contains(problem),
         "{status}"
     );
     wait_for_text(

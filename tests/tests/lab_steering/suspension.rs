@@ -68,8 +68,7 @@ fn assert_stops_steering(rig: &Rig, reason: &str) {
     let text = String::from_utf8(output.stdout).unwrap();
     let headline = text.lines().next().unwrap();
     assert!(
-        headline.contains("is not steering br-ex, because it cannot mirror")
-            && headline.contains(reason),
+        headline.contains("NOT OK: steering of br-ex is suspended") && headline.contains(reason),
         "{text}"
     );
     assert!(!text.contains("verdict: br-ex is steered"), "{text}");

@@ -14,6 +14,7 @@ mod files;
 mod fleet;
 mod line;
 mod merge;
+mod node_health;
 mod older_agents;
 mod output;
 #[cfg(not(without_released))]

@@ -162,6 +162,32 @@ fn bundles_of_releases_open_with_their_findings() {
 }
 
 #[test]
+fn check_names_the_open_incidents_in_bundles_of_releases_and_nothing_in_healthy_ones() {
+    for (name, incident) in [
+        ("format-1", Some("(address-disputed)")),
+        ("0.1.0-healthy", None),
+        ("0.2.0-healthy", None),
+        ("0.2.0-no-answer", Some("(no-answer)")),
+        ("0.3.0-healthy", None),
+        ("0.3.0-no-answer", Some("(no-answer)")),
+        ("0.4.0-healthy", None),
+        ("0.4.0-no-answer", Some("(no-answer)")),
+        ("0.6.0-healthy", None),
+        ("0.6.0-no-carrier", Some("(no-carrier)")),
+        ("0.7.0-healthy", None),
+        ("0.7.0-no-carrier", Some("(no-carrier)")),
+    ] {
+        let workdir = Workdir::new();
+        unpack_recording(&workdir, name);
+        let output = workdir
+            .check_from("node")
+            .expect(EXIT_OK, incident.as_slice());
+        let findings = output.stdout.matches(": agent: ").count();
+        assert_eq!(findings, usize::from(incident.is_some()), "{name}");
+    }
+}
+
+#[test]
 fn changed_byte_in_any_file_with_a_checksum_is_found() {
     let workdir = Workdir::new();
     let bundle = unpack(&workdir);

@@ -158,7 +158,7 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
     assert_eq!(stale_mac["networks"].as_array().unwrap().len(), 21);
     workdir
         .check_from(". --node worker-1")
-        .expect(EXIT_OK, &["0 of 1 node in need"]);
+        .expect(EXIT_OK, &["0 of 1 node needs steering"]);
     workdir
         .check_from(". --node worker-9")
         .expect(EXIT_ERROR, &["no readable database for worker-9"]);
@@ -217,7 +217,8 @@ fn unreadable_file_is_reported_without_blocking_other_nodes() {
         .replace("172.18.0.1", "172.18.0.2");
     workdir.write(&format!("{WORKER_3}_sbdb"), damaged);
     let expected = [
-        "of 2 nodes in need of steering, 0 will need it soon; 3 paths not read",
+        "steering, and 0 will need it soon; 3 paths cannot be read",
+        "of 2 nodes need",
         "worker-3: MAC bindings are not checked",
         DISAGREEMENT,
         "worker-3 physnet 101",
@@ -398,7 +399,7 @@ fn check_runs_in_linear_time_and_constant_memory() {
         })
         .unwrap();
         let cpu = cpu_time(child.id()).unwrap();
-        let summary = format!("{nodes} of {nodes} nodes in need");
+        let summary = format!("{nodes} of {nodes} nodes need steering");
         PluginOutput::from(child.wait_with_output().unwrap())
             .check(EXIT_FAULT, &[&summary])
             .unwrap();

@@ -50,7 +50,7 @@ fn damaged_or_missing_database_fails_selected_node() {
     );
     workdir
         .check_from(&format!("{WORKER_1}_sbdb"))
-        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 not assessed"]);
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 cannot be assessed"]);
 }
 
 #[test]

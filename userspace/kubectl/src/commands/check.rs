@@ -1,7 +1,7 @@
 //! Implements `check` for a live cluster by running `doctor`, `audit` and an agent dry run on each
 //! node.
 
-use neighsteer_contract::{List, audit::Audit, doctor::Check, dry_run::DryRun, status::Status};
+use neighsteer_contract::{List, audit::Audit, doctor::Check, dry_run::DryRun};
 
 use crate::{
     api::Error,
@@ -10,6 +10,7 @@ use crate::{
         Coverage,
         check::{CheckReport, NodeCheck},
     },
+    node_health::StatusAnswer,
 };
 
 /// Flags that enable steering, matching `values-steer.yaml`.
@@ -37,17 +38,20 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
     let (doctor, _exit_code): (List<Check>, _) = fleet.exec_json(agent, &["doctor"]).await?;
-    check.add_doctor(&doctor);
+    // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
+    let answer = fleet.exec_json::<StatusAnswer>(agent, &["status"]).await;
+    let answer = answer.ok().map(|(answer, _exit_code)| answer);
+    let groups = answer.iter().flat_map(|answer| answer.status.groups.iter());
+    let networks = groups
+        .map(|group| (group.bridge.clone(), group.networks()))
+        .collect();
+    check.add_findings(&doctor, answer);
     // The remaining checks need OVN, which runs on the DPU and not on its host.
     if agent.is_dpu_host {
         return Ok(check);
     }
-    // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
-    let status = fleet.exec_json::<Status>(agent, &["status"]).await.ok();
     match fleet.exec_json::<List<Audit>>(agent, &["audit"]).await {
-        Ok((audits, _exit_code)) => {
-            check.add_audit(&audits, status.as_ref().map(|(status, _)| status))
-        }
+        Ok((audits, _exit_code)) => check.add_audit(&audits, &networks),
         Err(error) => check.add_error(format!("audit: {error}")),
     }
     match dry_run(fleet, agent).await {

@@ -33,9 +33,10 @@ use crate::{
         bindings::BindingsReport,
         caveats, incidents, neighbors,
         owners::Owners,
-        status::{NodeStatus, StatusAnswer, StatusReport},
+        status::{NodeStatus, StatusReport},
         why::WhyReport,
     },
+    node_health::StatusAnswer,
     output::print,
     text::{Text, age, full_list, short_list},
 };
@@ -192,7 +193,7 @@ impl BundleSet {
         let coverage = self.parse_each("agent/status.json", |node, answer: StatusAnswer| {
             let caveats = caveats::for_status(&answer.status);
             // A bundle records neither the agent's pod nor its image.
-            let status = NodeStatus::new(answer, Text::new("-"), Text::new("-"));
+            let status = NodeStatus::new(node, answer, Text::new("-"), Text::new("-"));
             report.nodes.insert(node.clone(), status);
             caveats
         });

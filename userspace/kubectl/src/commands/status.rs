@@ -10,8 +10,9 @@ use crate::{
     fleet::{Agent, Fleet, port_forward_or_exec},
     merge::{
         Coverage, caveats,
-        status::{NodeStatus, StatusAnswer, StatusReport},
+        status::{NodeStatus, StatusReport},
     },
+    node_health::StatusAnswer,
     older_agents::problems_in_text,
     text::{Text, short_list},
 };
@@ -93,7 +94,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
         fleet.add_caveats(agent, caveats::for_status(&answer.status));
         let pod = Text::new(&agent.container.pod);
         let image = agent.image.clone();
-        Ok(NodeStatus::new(answer, pod, image))
+        Ok(NodeStatus::new(&agent.node, answer, pod, image))
     };
     let mut report = StatusReport::default();
     let merge = |agent: &Agent, status| {

@@ -1,6 +1,6 @@
 //! Reassembles a neighsteer bundle from its files ("parts"), which arrive one at a time in
-//! arbitrary order. Only the parts needed for the verdict (whether the node needs steering) are
-//! kept. The others are only checked for damage.
+//! arbitrary order. Only the parts needed for the verdict (whether the node needs steering) and
+//! the agent's findings are kept. The others are only checked for damage.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +13,17 @@ use anyhow::{Context as _, ensure};
 use neighsteer_bundles::{
     FORMAT, Integrity, MANIFEST, MAX_ENTRIES, MAX_UNPACKED_BYTES, NO_CHECKSUMS,
 };
-use neighsteer_contract::{manifest::Manifest, need::Need};
+use neighsteer_contract::{
+    health::{Item, Kind},
+    manifest::Manifest,
+    need::Need,
+};
 use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
 use serde::Deserialize;
 
 use super::{Node, Source, names::Interner, northbound, southbound, text};
+use crate::node_health::{StatusAnswer, item};
 
 const NORTHBOUND: &str = "rows/northbound.jsonl";
 const BINDINGS: &str = "rows/mac-bindings.jsonl";
@@ -44,6 +49,8 @@ pub(super) struct Parts {
     /// The rows of the [`METERS`] and [`ROUTING`] parts. All other rows are in `rows`.
     meters: Meters,
     status: Status,
+    /// The agent's findings, or `None` if the bundle has no status that can be read.
+    findings: Option<Vec<Item>>,
     /// Whether each bridge is steered.
     steered_by_bridge: BTreeMap<String, bool>,
     is_damaged: bool,
@@ -123,6 +130,9 @@ impl Parts {
             }
         } else if part == STATUS {
             self.status = serde_json::from_reader(content).unwrap_or_default();
+            self.findings = serde_json::from_reader(content)
+                .ok()
+                .map(StatusAnswer::into_findings);
         } else if is_needed(&part) {
             self.add_rows(&part, content);
         }
@@ -210,14 +220,27 @@ impl Parts {
         let chassis = external_ids.remove(SYSTEM_ID_KEY);
         // Without the meters part, the node's rate limits are assumed rather than known.
         self.meters.are_assumed = !self.part_names.contains(METERS);
-        let (name, routers) = northbound::routers_by_node(&self.rows, &self.meters, names)
+        let own_routers = northbound::routers_by_node(&self.rows, &self.meters, names)
             .into_iter()
             .find(|(_, routers)| {
                 chassis
                     .as_ref()
                     .is_none_or(|local| *local == routers.chassis)
-            })
-            .context("this bundle has no gateway router")?;
+            });
+        let Some((name, routers)) = own_routers else {
+            // The findings may explain this, for example by a database that did not answer.
+            let findings = self.findings.filter(|findings| !findings.is_empty());
+            let findings = findings.context("this bundle has no gateway router")?;
+            let node = Node {
+                findings: Some((manifest.at_ms, findings)),
+                ..Node::default()
+            };
+            return Ok((manifest.node, node));
+        };
+        let findings = self.findings.unwrap_or_else(|| {
+            let text = "the bundle has no status of an agent, so its incidents are not known";
+            vec![item(Kind::Warning, text, None)]
+        });
 
         let mut bindings = southbound::bindings_by_node(&self.rows, names)
             .remove(&name)
@@ -242,6 +265,7 @@ impl Parts {
             .any(|config| config.get("hw-offload") == Some(&"true".into()));
         let mut node = Node {
             has_hardware_offload,
+            findings: Some((manifest.at_ms, findings)),
             no_evidence: self
                 .status
                 .need

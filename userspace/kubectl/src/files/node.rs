@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use neighsteer_contract::need::{NoEvidence, Observed};
+use neighsteer_contract::{
+    health::Item,
+    need::{NoEvidence, Observed},
+};
 
 use super::{northbound::Routers, southbound::Bindings};
 use crate::text::Text;
@@ -42,6 +45,8 @@ pub(crate) struct Node {
     pub(crate) observed: BTreeMap<String, Observed>,
     /// Why healing alone cannot work, by bridge, as the agent recorded in a bundle.
     pub(crate) no_evidence: BTreeMap<String, NoEvidence>,
+    /// The time of a bundle, in ms since the epoch, and the findings of its agent.
+    pub(crate) findings: Option<(i64, Vec<Item>)>,
     /// Whether a bundle shows that Open vSwitch has `other_config:hw-offload`.
     pub(crate) has_hardware_offload: bool,
     /// The conflicting files, if two different nodes share this name.
@@ -85,6 +90,7 @@ impl Node {
                 (None, Some(_)) => {
                     "the meter and the gateway mode are not known: no northbound database was read"
                 }
+                (None, None) if self.findings.is_some() => "its bundle has no gateway router",
                 (None, None) => {
                     "the must-gather lists this node, but none of its databases was read"
                 }
@@ -171,6 +177,10 @@ impl Node {
         if last_change(&other) >= last_change(self) {
             self.steered_by_bridge.extend(other.steered_by_bridge);
             self.observed.extend(other.observed);
+        }
+        let time = |findings: &Option<(i64, _)>| findings.as_ref().map(|(at_ms, _)| *at_ms);
+        if time(&other.findings) > time(&self.findings) {
+            self.findings = other.findings;
         }
         // OVN's databases say nothing about the uplink, so newer ones do not overrule a bundle.
         self.no_evidence.extend(other.no_evidence);

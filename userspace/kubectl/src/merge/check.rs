@@ -9,7 +9,6 @@ use neighsteer_contract::{
     doctor::{Check, Verdict},
     dry_run::DryRun,
     need::{Answer, Need},
-    status::Status,
 };
 use serde::Serialize;
 
@@ -18,7 +17,10 @@ use super::{
     verdicts::{self, COLUMNS},
     without_agent,
 };
-use crate::text::{Text, count};
+use crate::{
+    node_health::{StatusAnswer, check_message, is_error},
+    text::{Text, count},
+};
 
 const MAX_RESUBMITS: u64 = RESUBMIT_LIMIT as u64;
 /// Percentage of the resubmit limit at which a bridge is considered close to it.
@@ -157,8 +159,29 @@ impl NodeCheck {
         }
     }
 
-    pub(crate) fn add_doctor(&mut self, checks: &[Check]) {
-        for check in checks {
+    /// Adds the agent's findings, as a bundle has them, and what else `doctor` has found.
+    pub(crate) fn add_findings(&mut self, doctor: &[Check], answer: Option<StatusAnswer>) {
+        let is_complete = answer
+            .as_ref()
+            .is_some_and(|it| it.status.problems.is_some());
+        let findings = answer.map(StatusAnswer::into_findings).unwrap_or_default();
+        let is_repeated = |check: &&Check| {
+            // An incident's numbers change, so its text may differ between the two commands.
+            let is_from_agent = &*check.check == "agent" && check.verdict == Verdict::Warning;
+            (is_complete && is_from_agent)
+                || findings.iter().any(|finding| {
+                    finding.is_same_as(&check.found)
+                        && (is_error(finding) || check.verdict != Verdict::Error)
+                })
+        };
+        for finding in &findings {
+            if is_error(finding) {
+                self.add_error(&*check_message(finding));
+            } else {
+                self.add_warning(&*check_message(finding));
+            }
+        }
+        for check in doctor.iter().filter(|check| !is_repeated(check)) {
             match check.verdict {
                 Verdict::Error => self.add_error(format!("doctor: {check}")),
                 Verdict::Warning => {
@@ -176,14 +199,10 @@ impl NodeCheck {
         }
     }
 
-    pub(crate) fn add_audit(&mut self, audits: &[Audit], status: Option<&Status>) {
-        self.bridges.extend(audits.iter().map(|audit| {
-            let group = status
-                .iter()
-                .flat_map(|status| status.groups.iter())
-                .find(|group| group.bridge == audit.bridge);
-            Bridge::new(audit, group.map(|group| group.networks()))
-        }));
+    /// `networks` has the number of networks on each bridge.
+    pub(crate) fn add_audit(&mut self, audits: &[Audit], networks: &BTreeMap<Text, usize>) {
+        let bridge = |audit: &Audit| Bridge::new(audit, networks.get(&audit.bridge).copied());
+        self.bridges.extend(audits.iter().map(bridge));
     }
 
     pub(crate) fn add_dry_run(&mut self, run: &DryRun) {
@@ -292,7 +311,7 @@ impl NodeCheck {
 
 impl CheckReport {
     /// Formats the summary line showing how many nodes need steering.
-    fn summary_line(&self, total: &str) -> String {
+    fn summary_line(&self, total: usize) -> String {
         let count_nodes = |answer| {
             let has_answer = |check: &&NodeCheck| {
                 check
@@ -306,12 +325,11 @@ impl CheckReport {
         let soon = count_nodes(Some(Answer::Soon));
         let unassessed_note = match count_nodes(None) {
             0 => String::new(),
-            nodes => format!("; {nodes} not assessed: the agent is too old to check OVN's meter"),
+            nodes => {
+                format!("; {nodes} cannot be assessed: the agent is too old to check OVN's meter")
+            }
         };
-        format!(
-            "{needing_steering} of {total} in need of steering, \
-             {soon} will need it soon{unassessed_note}"
-        )
+        verdicts::summary(needing_steering, soon, total) + &unassessed_note
     }
 }
 
@@ -337,10 +355,12 @@ impl Report for CheckReport {
         };
         let over_limit = count_nodes(Limit::Over);
         let near_limit = count_nodes(Limit::Near);
-        let total = count(coverage.answered, "node");
-        lines.push(format!("\n{}", self.summary_line(&total)));
+        let total = coverage.answered;
+        lines.push(format!("\n{}", self.summary_line(total)));
         lines.push(format!(
-            "{over_limit} of {total} over the limit of 4,096 resubmits, {near_limit} near it"
+            "{} over the limit of 4,096 resubmits, and {near_limit} {} near it",
+            verdicts::share(over_limit, total, ["is", "are"]),
+            if near_limit == 1 { "is" } else { "are" }
         ));
         let bridges = self.nodes.iter().flat_map(|(node, check)| {
             check

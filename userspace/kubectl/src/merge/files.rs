@@ -22,6 +22,7 @@ use crate::{
         southbound::Bindings,
         text::LogSummary,
     },
+    node_health::{check_message, is_error},
     text::{Text, count},
 };
 
@@ -123,6 +124,7 @@ impl NodeReport {
             if let Some(problem) = database_problem {
                 report.errors.push(Text::new(problem));
             }
+            report.add_findings(node);
             report.add_logs(logs);
             return report;
         };
@@ -199,9 +201,20 @@ impl NodeReport {
         if let Some(problem) = database_problem {
             report.errors.push(Text::new(problem));
         }
+        report.add_findings(node);
         report.note_missing_data(node);
         report.add_logs(logs);
         report
+    }
+
+    fn add_findings(&mut self, node: &Node) {
+        for finding in node.findings.iter().flat_map(|(_, findings)| findings) {
+            if is_error(finding) {
+                self.errors.push(check_message(finding));
+            } else {
+                self.warnings.push(check_message(finding));
+            }
+        }
     }
 
     /// Adds an item to the list under the heading "these files cannot show:".
@@ -439,13 +452,13 @@ impl FilesReport {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        // A row of `COLUMNS` in which only the name and the error count are known.
-        let unknown_row = |name: &str, errors: usize| {
+        // A row of `COLUMNS` in which only the name and the counts of findings are known.
+        let unknown_row = |name: &str, errors: usize, warnings: usize| {
             let cells = COLUMNS.map(|column| match column {
                 "NODE" => name.to_owned(),
                 "STEP" => "unknown".to_owned(),
                 "ERRORS" => errors.to_string(),
-                "WARNINGS" => "0".to_owned(),
+                "WARNINGS" => warnings.to_string(),
                 _ => "-".to_owned(),
             });
             cells.to_vec()
@@ -453,7 +466,7 @@ impl FilesReport {
         let mut rows = Vec::new();
         for (name, node) in &self.nodes {
             if node.bridges.is_empty() {
-                rows.push(unknown_row(name, node.errors.len()));
+                rows.push(unknown_row(name, node.errors.len(), node.warnings.len()));
             }
             for bridge in &node.bridges {
                 rows.push(vec![
@@ -470,7 +483,7 @@ impl FilesReport {
             }
         }
         if !self.unread.is_empty() {
-            rows.push(unknown_row("<unread>", self.unread.len()));
+            rows.push(unknown_row("<unread>", self.unread.len(), 0));
         }
         rows
     }
@@ -506,21 +519,18 @@ impl Report for FilesReport {
         };
         let needing_steering = count_nodes(Answer::Yes);
         let needing_soon = count_nodes(Answer::Soon);
-        let total_nodes = count(self.nodes.len(), "node");
         let is_unknown =
             |node: &&NodeReport| node.bridges.is_empty() || node.has_answer(Answer::Unknown);
         let unassessed_note = match self.nodes.values().filter(is_unknown).count() {
             0 => String::new(),
-            nodes => format!("; {nodes} not assessed"),
+            nodes => format!("; {nodes} cannot be assessed"),
         };
         let unread_note = match self.unread.len() {
             0 => String::new(),
-            paths => format!("; {} not read", count(paths, "path")),
+            paths => format!("; {} cannot be read", count(paths, "path")),
         };
-        lines.push(format!(
-            "\n{needing_steering} of {total_nodes} in need of steering, \
-             {needing_soon} will need it soon{unassessed_note}{unread_note}"
-        ));
+        let summary = verdicts::summary(needing_steering, needing_soon, self.nodes.len());
+        lines.push(format!("\n{summary}{unassessed_note}{unread_note}"));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges
                 .iter()

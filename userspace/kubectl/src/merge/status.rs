@@ -2,31 +2,19 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use neighsteer_contract::{
-    health::{Health, Level, WAIT_IGNORES_INCIDENTS},
-    status::Status,
-};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use neighsteer_contract::health::{Health, Kind, Level, WAIT_IGNORES_INCIDENTS};
+use serde::Serialize;
 
 use super::{
     Coverage, Report, cell, group_by_message, section, short_section, table, without_agent,
 };
-use crate::text::{Text, short_list};
+use crate::{
+    node_health::{StatusAnswer, describe, item},
+    text::{Text, short_list},
+};
 
 /// Number of columns shown without `-o wide`.
 const DEFAULT_COLUMNS: usize = 7;
-
-/// An agent's status, with further fields that show its health.
-#[derive(Deserialize)]
-pub(crate) struct StatusAnswer {
-    #[serde(flatten)]
-    pub(crate) status: Status,
-    #[serde(default)]
-    suspended: BTreeMap<Text, IgnoredAny>,
-    reload_error: Option<Text>,
-    /// Agents up to 0.6.0 do not send this.
-    health: Option<Health>,
-}
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct StatusReport {
@@ -46,15 +34,15 @@ impl StatusReport {
     pub(crate) fn unhealthy_nodes(&self) -> impl Iterator<Item = &Text> {
         self.nodes
             .iter()
-            .filter(|(_, node)| !node.is_agent_healthy())
+            .filter(|(_, node)| node.obstacle.is_some())
             .map(|(name, _)| name)
     }
 
     fn level(&self, node: &NodeStatus) -> Level {
         if !self.judges_only_agents {
-            node.level()
-        } else if node.is_agent_healthy() {
-            node.level().min(Level::Warning)
+            node.health.level
+        } else if node.obstacle.is_none() {
+            node.health.level.min(Level::Warning)
         } else {
             Level::NotOk
         }
@@ -63,10 +51,7 @@ impl StatusReport {
     fn worst_first(&self) -> Vec<(&Text, &NodeStatus)> {
         let mut nodes: Vec<_> = self.nodes.iter().collect();
         nodes.sort_by_key(|(_, node)| {
-            let worst = node
-                .health
-                .as_ref()
-                .and_then(|health| health.items.kept.first());
+            let worst = node.health.items.kept.first();
             (Reverse(self.level(node)), worst.map(|item| item.kind))
         });
         nodes
@@ -77,22 +62,26 @@ impl StatusReport {
     fn statement(&self, coverage: &Coverage) -> Option<String> {
         let (name, node) = *self.worst_first().first()?;
         let level = self.level(node);
-        let rollout = |level| Some(format!("{level}: the rollout is not complete"));
-        if self.judges_only_agents && !self.rollout.is_empty() {
+        let unfinished = self.rollout.first();
+        let rollout = |level| {
+            Some(format!(
+                "{level}: the rollout is not complete: {}",
+                unfinished?
+            ))
+        };
+        if self.judges_only_agents && unfinished.is_some() {
             return rollout(Level::NotOk);
         }
         if level != Level::NotOk && !coverage.unanswered.is_empty() {
             let nodes = short_list(coverage.unanswered.keys());
             return Some(format!("{}: no answer from {nodes}", Level::NotOk));
         }
-        if level == Level::Ok && !self.rollout.is_empty() {
+        if level == Level::Ok && unfinished.is_some() {
             return rollout(Level::Warning);
         }
-        let summary = match &node.health {
-            Some(health) => health.summary.to_string(),
-            None => format!("agent {} on {name} is {}", node.version, node.state),
-        };
-        let ignored = if level < node.level() {
+        let obstacle = node.obstacle.as_ref().filter(|_| self.judges_only_agents);
+        let headline = obstacle.unwrap_or_else(|| node.health.headline());
+        let ignored = if level < node.health.level {
             WAIT_IGNORES_INCIDENTS
         } else {
             ""
@@ -102,11 +91,14 @@ impl StatusReport {
             .values()
             .filter(|node| self.level(node) == level)
             .count();
-        let share = match self.nodes.len() + coverage.unanswered.len() {
-            1 => String::new(),
-            all => format!(" ({level} on {alike} of {all} nodes)"),
+        // The summary of a healthy node has its name.
+        let place = match (level, self.nodes.len() + coverage.unanswered.len()) {
+            (Level::Ok, 1) => String::new(),
+            (Level::Ok, all) => format!(" ({level} on {alike} of {all} nodes)"),
+            (_, 1) => format!(" (on {name})"),
+            (_, all) => format!(" (on {name}; {level} on {alike} of {all} nodes)"),
         };
-        Some(format!("{level}: {summary}{ignored}{share}"))
+        Some(format!("{level}: {headline}{place}{ignored}"))
     }
 }
 
@@ -118,14 +110,10 @@ pub(crate) struct NodeStatus {
     mode: Text,
     networks: usize,
     state: &'static str,
-    /// Whether every bridge is as the agent's settings ask.
+    /// Why the agent does not work as it was told to, which makes `--wait` fail.
     #[serde(skip)]
-    is_settled: bool,
-    /// Why the agent does not do what it was told. Only `--wait` fails because of it.
-    #[serde(skip)]
-    warning: Option<Text>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health: Option<Health>,
+    obstacle: Option<Text>,
+    health: Health,
     incidents: usize,
     /// Problems on the node, excluding incidents.
     problems: Vec<Text>,
@@ -138,78 +126,60 @@ pub(crate) struct NodeStatus {
 }
 
 impl NodeStatus {
-    pub(crate) fn new(answer: StatusAnswer, pod: Text, image: Text) -> Self {
+    pub(crate) fn new(name: &Text, answer: StatusAnswer, pod: Text, image: Text) -> Self {
         let state = state(&answer);
-        let warning = warning(&answer);
-        let status = answer.status;
-        let problems = status
-            .problems
-            .iter()
-            .flat_map(|truncated_list| &truncated_list.kept)
-            .filter(|problem| !problem.is_incident);
+        let status = &answer.status;
+        let version = status.version.clone();
+        let ovn_version = status.ovn_version.clone();
+        let mode = status.mode.clone();
+        let networks = status.groups.iter().map(|group| group.networks()).sum();
+        let bridges = status.groups.iter().map(|it| it.bridge.clone()).collect();
+        let incidents = status.incidents.len();
+        let are_problems_known = status.problems.is_some();
+        let is_settled = status.settled && !status.steering.iter().any(|it| it.waits_for_manager);
+        // `problems` is complete even if so many incidents are open that `health` is truncated.
+        let problems = status.problems.iter().flat_map(|list| &list.kept);
+        let problems: Vec<_> = problems
+            .filter(|problem| !problem.is_incident)
+            .map(|problem| item(Kind::Problem, &problem.found, problem.advice.as_deref()))
+            .collect();
+        let unknown =
+            (!are_problems_known).then_some("the agent is too old to report its problems");
+        let obstacle = answer
+            .unapplied_settings()
+            .or_else(|| problems.first().map(|problem| problem.text.clone()))
+            .or_else(|| unknown.map(Text::new))
+            .or_else(|| (!is_settled).then(|| Text::new("a bridge has not converged")));
+
+        let summary = Text::new(format!("agent {version} on {name} is {state}"));
+        let mut health = answer.into_health(summary);
+        if let Some(text) = unknown {
+            health.items.kept.push(item(Kind::Problem, text, None));
+            health = Health::new(health.summary, health.items.kept);
+        }
         Self {
-            problems: problems
-                .map(|problem| Text::new(problem.to_string()))
-                .collect(),
-            are_problems_known: status.problems.is_some(),
-            networks: status.groups.iter().map(|group| group.networks()).sum(),
+            version,
+            ovn_version,
+            mode,
+            networks,
             state,
-            warning,
-            is_settled: status.settled
-                && !status
-                    .steering
-                    .iter()
-                    .any(|bridge| bridge.waits_for_manager),
-            incidents: status.incidents.len(),
-            bridges: status
-                .groups
-                .iter()
-                .map(|group| group.bridge.clone())
-                .collect(),
-            version: status.version,
-            ovn_version: status.ovn_version,
-            mode: status.mode,
+            obstacle,
+            health,
+            incidents,
+            problems: problems.iter().map(describe).collect(),
+            are_problems_known,
+            bridges,
             pod,
             image,
-            health: answer.health,
-        }
-    }
-
-    const fn has_problems(&self) -> bool {
-        !self.problems.is_empty() || !self.are_problems_known
-    }
-
-    const fn is_agent_healthy(&self) -> bool {
-        self.is_settled && self.warning.is_none() && !self.has_problems()
-    }
-
-    const fn level(&self) -> Level {
-        match &self.health {
-            Some(health) => health.level,
-            None if self.incidents > 0 || self.has_problems() => Level::NotOk,
-            None if self.warning.is_some() => Level::Warning,
-            None => Level::Ok,
         }
     }
 
     fn warnings(&self) -> impl Iterator<Item = &Text> {
-        let items = self.health.iter().flat_map(|health| &health.items.kept);
+        let items = self.health.items.kept.iter();
         items
             .filter(|item| item.kind.level() == Level::Warning)
             .map(|item| &item.text)
-            .filter(|text| self.warning.as_ref() != Some(*text))
-            .chain(&self.warning)
     }
-}
-
-fn warning(answer: &StatusAnswer) -> Option<Text> {
-    if let Some(error) = &answer.reload_error {
-        return Some(Text::new(format!(
-            "the last reload was refused, so the earlier settings apply: {error}"
-        )));
-    }
-    (answer.status.groups.is_empty() && answer.status.skipped.0 > 0)
-        .then(|| Text::new("all bridges are left out; `neighsteer status` on the node says why"))
 }
 
 /// Returns the value of the STATE column.

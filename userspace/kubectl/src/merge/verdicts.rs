@@ -13,7 +13,7 @@ use neighsteer_contract::{
 };
 
 use super::{cell, section};
-use crate::text::{Text, names};
+use crate::text::{Text, count, names};
 
 pub(super) const COLUMNS: [&str; 9] = [
     "NODE",
@@ -26,6 +26,22 @@ pub(super) const COLUMNS: [&str; 9] = [
     "ERRORS",
     "WARNINGS",
 ];
+
+/// Formats a subject and its verb, such as `2 of 3 nodes need`.
+pub(super) fn share(nodes: usize, total: usize, [singular, plural]: [&str; 2]) -> String {
+    let verb = if nodes == 1 || total == 1 {
+        singular
+    } else {
+        plural
+    };
+    format!("{nodes} of {} {verb}", count(total, "node"))
+}
+
+/// Says how many nodes need steering now, and how many soon.
+pub(super) fn summary(now: usize, soon: usize, total: usize) -> String {
+    let nodes_need = share(now, total, ["needs", "need"]);
+    format!("{nodes_need} steering, and {soon} will need it soon")
+}
 
 /// Formats the `STEP` column.
 pub(super) fn recommendation_cell<T>(need: &Need<T>) -> &'static str {

@@ -256,7 +256,12 @@ fn run(
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     match &cli.command {
-        Command::Agent(args) => block_on(commands::agent::run(args, &Cli::command(), output)),
+        Command::Agent(args) => block_on(commands::agent::run(
+            args,
+            cli.config.as_deref(),
+            &Cli::command(),
+            output,
+        )),
         Command::Status(args) => block_on(commands::status::run(args, output)),
         Command::Pause(args) => block_on(commands::pause::pause(args, output)),
         Command::Resume(args) => block_on(commands::pause::resume(args, output)),

@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::health::Settings;
 use neighsteer_contract::need::{Need, NoEvidence, Observed};
 use neighsteer_contract::status::Problem;
 use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
@@ -65,6 +66,9 @@ pub(crate) struct AgentStatus {
     /// Why the last reload was refused. The agent still runs with its earlier settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reload_error: Option<String>,
+    /// Whether the agent runs with the settings that its file has now. `None` for older agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) settings: Option<Settings<String>>,
     /// Whether `disable-udn-arp-ndp-flood` is on. It stays true while the agent is paused.
     pub(crate) steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
@@ -162,11 +166,13 @@ type ByBridge<T> = Option<BTreeMap<Arc<str>, T>>;
 impl AgentStatus {
     /// Returns the initial status at startup.
     pub(crate) fn new(mode: NodeMode) -> Self {
+        let (settings, reload_error) = reload::status();
         Self {
             version: env!("CARGO_PKG_VERSION"),
             mode,
             pid: std::process::id(),
-            reload_error: reload::refusal(),
+            reload_error,
+            settings,
             ..Self::default()
         }
     }

@@ -1,22 +1,16 @@
-//! Judges the node's health once, for `status`, `top`, the page and the plugin.
+//! Judges the node once, for `status`, `doctor`, `top`, the page and the plugin.
 
-use neighsteer_contract::{
-    TruncatedList,
-    health::{Health, Item, Kind, Level},
-    need::{Answer, Need, Step},
-    status::shared_lookup_warning,
-};
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_contract::health::{Health, Item, Kind, TO_DO};
 use serde_json::Value;
 
 use super::{
     agent_status::AgentStatus,
     problems::{agent_problems, suspension},
+    warnings::warnings,
 };
 use crate::{
     agent::{NodeMode, healing},
     diagnosis::incidents::{Cause, Incident},
-    scans::RATE,
 };
 
 /// The causes of the alert `NeighsteerNodeAtRisk`.
@@ -44,17 +38,77 @@ pub(crate) const NEXT_HOP_CAUSES: [Cause; 5] = [
     Cause::SilentHost,
 ];
 
+/// An item of the node's health, with the name under which `doctor` lists it.
+pub(crate) struct Finding {
+    pub(crate) check: String,
+    pub(crate) item: Item<String>,
+}
+
+impl Finding {
+    /// The name of the findings for which `doctor` has no check of its own.
+    pub(crate) const AGENT: &str = "agent";
+
+    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
+        let text: String = text.into();
+        // Some fields of the status end with their advice, which is too long for a first line.
+        let parts = text.split_once(&format!("; {TO_DO}"));
+        let (text, advice) = parts.map_or((&*text, None), |(text, advice)| (text, Some(advice)));
+        let item = Item {
+            kind,
+            text: text.to_owned(),
+            details: Vec::new(),
+        };
+        let check = Self::AGENT.to_owned();
+        Self { check, item }.with_advice(advice)
+    }
+
+    pub(super) fn with_details(mut self, details: impl IntoIterator<Item = String>) -> Self {
+        self.item.details.extend(details);
+        self
+    }
+
+    pub(super) fn with_advice<'a>(self, advice: impl Into<Option<&'a str>>) -> Self {
+        self.with_details(advice.into().map(|advice| format!("{TO_DO}{advice}")))
+    }
+
+    pub(super) fn for_check(self, check: String) -> Self {
+        Self { check, ..self }
+    }
+}
+
 impl AgentStatus {
+    /// Returns everything that is wrong. No command has a list of its own.
+    pub(crate) fn findings(&self) -> impl Iterator<Item = Finding> {
+        let suspensions = self
+            .suspended
+            .iter()
+            .map(|(bridge, reason)| suspension(bridge, reason));
+        let problems = suspensions.chain(agent_problems(self)).map(|problem| {
+            Finding::new(Kind::Problem, problem.found).with_advice(problem.advice.as_deref())
+        });
+        problems
+            .chain(self.incidents.iter().map(incident_finding))
+            .chain(warnings(self))
+    }
+
     pub(crate) fn health(&self) -> Health<String> {
-        let mut items = problem_items(self);
-        items.extend(self.incidents.iter().map(incident_item));
-        items.extend(warnings(self));
-        items.sort_by_key(|item| item.kind);
-        Health {
-            level: items.first().map_or(Level::Ok, |worst| worst.kind.level()),
-            summary: format!("{} is {}", heading(self), activity(self)),
-            items: TruncatedList::untruncated(items),
+        let mut items: Vec<_> = self.findings().map(|finding| finding.item).collect();
+        let mut faults: Vec<_> = items
+            .iter_mut()
+            .filter(|item| item.kind <= Kind::Incident)
+            .collect();
+        if faults.iter().all(|item| item.advice().is_none())
+            && let Some(last) = faults.last_mut()
+        {
+            let advice = "run `neighsteer doctor`, which checks each daemon and bridge";
+            last.details.push(format!("{TO_DO}{advice}"));
         }
+        // The reason of a suspension is among the items.
+        let activity = match self.suspended.first_key_value() {
+            Some((bridge, _)) => format!("suspended: it is not steering {bridge}"),
+            None => activity(self),
+        };
+        Health::new(format!("{} is {activity}", heading(self)), items)
     }
 
     /// Returns the status as the agent sends it, with `problems` and `health`.
@@ -138,33 +192,6 @@ pub(crate) fn activity(status: &AgentStatus) -> String {
     phrase.to_owned()
 }
 
-fn problem_items(status: &AgentStatus) -> Vec<Item<String>> {
-    // The statement gives the reason of the first suspension.
-    let stated = status.suspended.values().next();
-    let mut problems: Vec<_> = status
-        .suspended
-        .iter()
-        .map(|(bridge, reason)| suspension(bridge, (Some(reason) != stated).then_some(reason)))
-        .chain(agent_problems(status))
-        .collect();
-    if status.incidents.is_empty()
-        && problems.iter().all(|problem| problem.advice.is_none())
-        && let Some(last) = problems.last_mut()
-    {
-        last.advice = Some("run `neighsteer doctor`, which checks each daemon and bridge".into());
-    }
-    let items = problems.into_iter().map(|problem| Item {
-        kind: Kind::Problem,
-        text: problem.found,
-        details: problem
-            .advice
-            .iter()
-            .map(|advice| format!("to do: {advice}"))
-            .collect(),
-    });
-    items.collect()
-}
-
 /// Whether the incident raises the alert `NeighsteerNextHopFails`.
 pub(crate) fn next_hop_fails(incident: &Incident) -> bool {
     let cause = incident.cause();
@@ -185,107 +212,12 @@ fn incident_kind(incident: &Incident) -> Kind {
     }
 }
 
-fn incident_item(incident: &Incident) -> Item<String> {
+fn incident_finding(incident: &Incident) -> Finding {
     let issue = &incident.issue;
-    Item {
-        kind: incident_kind(incident),
-        text: format!("{} ({})", issue.what, issue.cause),
-        details: vec![
-            format!("effect: {}", issue.effect),
-            format!("to do: {}", issue.advice),
-        ],
-    }
-}
-
-/// Returns the items that do not change the exit code.
-fn warnings(status: &AgentStatus) -> Vec<Item<String>> {
-    let warning = |text: String| Item {
-        kind: Kind::Warning,
-        text,
-        details: Vec::new(),
-    };
-    let mut items = Vec::new();
-    if let Some(error) = &status.reload_error {
-        items.push(Item {
-            details: vec!["to do: correct that, and reload again".to_owned()],
-            ..warning(format!(
-                "the last reload was refused, so the earlier settings apply: {error}"
-            ))
-        });
-    }
-    for (bridge, need) in status.need.iter().flatten() {
-        if need.answer == Answer::Yes {
-            let reasons = need.reasons.iter().cloned();
-            items.push(Item {
-                details: reasons.chain(next_step(status, bridge, need)).collect(),
-                ..warning(format!("{bridge} {}", need.summary))
-            });
-        }
-    }
-    let mut warn = |text| items.push(warning(text));
-    for (bridge, resubmits) in status.resubmits.iter().flatten() {
-        // Once the limit is exceeded, the advice appears in an incident instead.
-        if let Some(advice) = &resubmits.advice
-            && resubmits.is_near_limit()
-        {
-            warn(format!(
-                "bridge {bridge} is near the resubmit limit; to do: {advice}"
-            ));
-        }
-    }
-    for group in &status.groups {
-        if let Some(reason) = &group.not_counted
-            && !group.cannot_be_counted()
-        {
-            warn(format!(
-                "frames of {} are not counted: {reason}",
-                group.bridge
-            ));
-        }
-    }
-    for (bridge, mirror) in &status.mirror {
-        if let Some(text) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            warn(format!("bridge {bridge}: {text}; to do: use --mirror auto"));
-        }
-    }
-    for (bridge, lookup) in status.shared_lookup.iter().flatten() {
-        if lookup.state == State::Unavailable {
-            let text = shared_lookup_warning(lookup.reason.as_deref());
-            warn(format!("bridge {bridge}: {text}"));
-        }
-    }
-    items.extend(status.startup_faults.iter().cloned().map(warning));
-    items.extend(status.limited_routers.iter().map(|router| Item {
-        kind: Kind::Limited,
-        ..warning(format!(
-            "{router} has sent too many unanswered ARP requests, and is limited to {RATE} per second"
-        ))
-    }));
-    items
-}
-
-/// Says what to do about a bridge's verdict, if anything.
-pub(crate) fn next_step(status: &AgentStatus, bridge: &str, need: &Need<String>) -> Option<String> {
-    let healing = status.healing.get(bridge).map(|healing| healing.state);
-    if need.step == Step::Heal && healing == Some(healing::State::Active) {
-        return Some("the agent is already healing".to_owned());
-    }
-    if matches!(need.step, Step::Nothing | Step::Unknown) && need.answer != Answer::Yes {
-        return None;
-    }
-    let needs_healing = need.step == Step::Heal && !status.heal_needs_steering.contains(bridge);
-    let advice = if status.suspended.contains_key(bridge) {
-        "fix the problem above, for which steering is suspended"
-    } else if status.should_steer() {
-        "see `neighsteer audit` for why the agent does not steer it"
-    } else if status.paused && (status.steering_gate || needs_healing) {
-        "run `neighsteer resume`"
-    } else if needs_healing {
-        "start the agent with --heal"
-    } else {
-        "start the agent with --steer"
-    };
-    Some(format!("to do: {advice}"))
+    let text = format!("{} ({})", issue.what, issue.cause);
+    Finding::new(incident_kind(incident), text)
+        .with_details([format!("effect: {}", issue.effect)])
+        .with_advice(&*issue.advice)
 }
 
 #[cfg(test)]
@@ -324,6 +256,6 @@ mod tests {
             ]
         );
         assert_eq!(answer["incidents"][0]["what"], "gateway");
-        assert!(health.to_string().starts_with("NOT OK: agent"));
+        assert_eq!(health.to_string(), "NOT OK: gateway (no-answer)");
     }
 }

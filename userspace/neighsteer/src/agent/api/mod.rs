@@ -14,3 +14,4 @@ pub mod socket;
 
 #[cfg(not(without_released))]
 pub use crate::released::status;
+pub(crate) mod warnings;

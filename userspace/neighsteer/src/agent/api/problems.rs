@@ -1,4 +1,4 @@
-//! Inspects an agent's status and produces the list of problems shown by `status` and `doctor`.
+//! Inspects an agent's status and lists the agent's own faults.
 
 use std::{collections::BTreeMap, fmt::Display};
 
@@ -30,7 +30,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let suspensions = status
         .suspended
         .iter()
-        .map(|(bridge, reason)| suspension(bridge, Some(reason)));
+        .map(|(bridge, reason)| suspension(bridge, reason));
     let incidents = status.incidents.iter().map(|incident| {
         let issue = &incident.issue;
         Problem {
@@ -44,12 +44,11 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         .collect()
 }
 
-pub(super) fn suspension(bridge: &str, reason: Option<&String>) -> Problem {
-    let effect = format!("steering of {bridge} is suspended, so ARP and NDP frames are flooded");
-    Problem::new(match reason {
-        Some(reason) => format!("{effect}, because the agent cannot mirror: {reason}"),
-        None => effect,
-    })
+pub(super) fn suspension(bridge: &str, reason: &str) -> Problem {
+    Problem::new(format!(
+        "steering of {bridge} is suspended, so ARP and NDP frames are flooded, because the agent \
+         cannot mirror: {reason}"
+    ))
     .with_advice("fix the cause; steering will then resume automatically")
 }
 

@@ -18,10 +18,8 @@ impl AgentStatus {
                 "steering of {bridge} is suspended, because the agent cannot mirror: {reason}"
             ));
         }
-        if self.groups.is_empty()
-            && let Some(skipped) = self.skipped.first()
-        {
-            return Some(format!("all bridges are left out; {skipped}"));
+        if let Some(reason) = self.all_left_out() {
+            return Some(reason);
         }
         // A bridge is not steered until its manager, ovnkube-node, has installed its own flows.
         if let Some(waiting) = self
@@ -33,6 +31,12 @@ impl AgentStatus {
             return Some(format!("bridge {}: {reason}", waiting.bridge));
         }
         (!self.settled).then(|| "a bridge has not converged".to_owned())
+    }
+
+    /// Returns the reason if the node has bridges, and the agent can use none of them.
+    pub(super) fn all_left_out(&self) -> Option<String> {
+        let skipped = self.skipped.first().filter(|_| self.groups.is_empty())?;
+        Some(format!("all bridges are left out; {skipped}"))
     }
 }
 

@@ -11,11 +11,10 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::{Arg, ArgAction, Command, error::ErrorKind};
 
 use super::spelling;
-use crate::plain_file;
+use crate::{agent::process::reload::MAX_FILE_BYTES, plain_file};
 
 /// Path used when `--config` is not passed. The file is optional.
-const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";
-const MAX_BYTES: u64 = 1 << 20;
+pub(crate) const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";
 
 /// A validated configuration file.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +34,7 @@ impl ConfigFile {
     /// entry.
     pub(super) fn read(explicit_path: Option<&Path>, command: &Command) -> anyhow::Result<Self> {
         let path = explicit_path.unwrap_or(Path::new(DEFAULT_FILE)).to_owned();
-        let text = match plain_file::read_text(&path, MAX_BYTES) {
+        let text = match plain_file::read_text(&path, MAX_FILE_BYTES) {
             Err(error) if explicit_path.is_none() && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Self::default());
             }

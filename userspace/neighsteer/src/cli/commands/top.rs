@@ -206,7 +206,11 @@ fn health_lines(health: &Health<String>, width: usize) -> Vec<String> {
         items.truncate(MAX_ITEM_LINES - 1);
         items.push("... `neighsteer status` shows the rest".to_owned());
     }
-    [wrap_text(&on_one_line(&health.to_string()), width), items].concat()
+    let mut lines = wrap_text(&on_one_line(&health.to_string()), width);
+    if !items.is_empty() {
+        lines.extend(wrap_text(&on_one_line(&health.summary), width));
+    }
+    [lines, items].concat()
 }
 
 fn has_incident(neighbour: &Neighbor, open_incidents: &[Incident]) -> bool {
@@ -468,7 +472,8 @@ mod tests {
         assert_eq!(
             health_lines(&status.health(), 80),
             [
-                "NOT OK: agent 1.0.0 (pid 0) is observing",
+                "NOT OK: database OVN_Northbound is disconnected",
+                "agent 1.0.0 (pid 0) is observing",
                 "!! problem: database OVN_Northbound is disconnected"
             ]
         );

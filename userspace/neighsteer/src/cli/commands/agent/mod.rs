@@ -5,8 +5,10 @@ pub(crate) mod dry_run;
 mod handover;
 mod process;
 
+use std::path::Path;
+
 use crate::cli::{
-    args::agent::AgentSettings,
+    args::{agent::AgentSettings, config_file::DEFAULT_FILE},
     output::{Finding, print::Output},
 };
 
@@ -41,6 +43,7 @@ pub struct AgentArgs {
 /// SIGHUP.
 pub(crate) async fn run(
     args: &AgentArgs,
+    config_file: Option<&Path>,
     command: &clap::Command,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
@@ -55,6 +58,8 @@ pub(crate) async fn run(
         steer = config.gates.steering(),
         "starting neighsteer"
     );
+    let config_file = config_file.unwrap_or(Path::new(DEFAULT_FILE));
+    process::follow_file(config_file, &args.settings, command);
     process::run(config, args.settings.wait_for_lock, command).await?;
     Ok(Finding::Clean)
 }

@@ -5,6 +5,7 @@ use std::{
     cell::Cell,
     io,
     os::unix::process::CommandExt as _,
+    path::Path,
     pin::pin,
     process::Command,
     sync::{
@@ -25,7 +26,7 @@ use super::{
 use crate::{
     agent::{
         self, Config,
-        process::{lock::LockError, reload::record_refusal, watchdog},
+        process::{lock::LockError, reload, watchdog},
     },
     cli::{
         args::{agent::AgentSettings, parse::parse},
@@ -62,13 +63,14 @@ pub(super) async fn run(
     let reload = async {
         loop {
             hangup.recv().await;
+            reload::record_start();
             let Err(error) = check_settings(&old_config, command).await else {
                 tracing::info!("restarting with the current settings");
                 should_restart.set(true);
                 return;
             };
             let error = agent::format_error_chain(&*error);
-            record_refusal(error.clone());
+            reload::record_refusal(error.clone());
             tracing::error!(%error, "not reloaded; keeping the previous settings");
         }
     };
@@ -197,7 +199,7 @@ fn restart(command: &mut Command, shutting_down: &AtomicBool) -> io::Result<()> 
 
 /// Checks that an agent with the reloaded settings could replace the one started with `old_config`.
 async fn check_settings(old_config: &Config, command: &clap::Command) -> anyhow::Result<()> {
-    let current = read_settings(command)?;
+    let current = read_settings(command)?.config()?;
     anyhow::ensure!(
         current.state_directory == old_config.state_directory
             && current.connection.ovs_run_directory == old_config.connection.ovs_run_directory,
@@ -206,14 +208,29 @@ async fn check_settings(old_config: &Config, command: &clap::Command) -> anyhow:
     dry_run::check(&current).await?;
     // The check can take seconds and the new agent will reread the configuration file, so make sure
     // that it is still valid.
-    read_settings(command).map(drop)
+    read_settings(command)?.config().map(drop)
 }
 
 /// Parses the command line, the environment and the configuration file again.
-fn read_settings(command: &clap::Command) -> anyhow::Result<Config> {
+fn read_settings(command: &clap::Command) -> anyhow::Result<AgentSettings> {
     let matches = parse(command.clone())?.matches;
     let agent = matches
         .subcommand_matches("agent")
         .context("expected the `agent` subcommand")?;
-    AgentSettings::from_arg_matches(agent)?.config()
+    Ok(AgentSettings::from_arg_matches(agent)?)
+}
+
+/// Lets `status` compare the `running` settings with those that a reload would give.
+pub(super) fn follow_file(path: &Path, running: &AgentSettings, command: &clap::Command) {
+    // The debug form has every field, so no new setting can be forgotten here.
+    let running = format!("{running:?}");
+    let command = command.clone();
+    let compare = move || {
+        let current = read_settings(&command)?;
+        if format!("{current:?}") == running {
+            return Ok(true);
+        }
+        current.config().map(|_| false)
+    };
+    reload::set_file(path.to_owned(), Box::new(compare));
 }

@@ -72,14 +72,6 @@ impl Report {
             .any(|result| result.verdict == Verdict::Error && result.check.starts_with("flows on "))
     }
 
-    /// Whether `found` contains the text of an earlier warning or error.
-    pub(super) fn already_reported(&self, found: &str) -> bool {
-        self.checks
-            .iter()
-            .filter(|check| check.verdict != Verdict::Ok)
-            .any(|check| found.contains(&check.found))
-    }
-
     pub(super) fn has_errors(&self) -> bool {
         self.checks
             .iter()

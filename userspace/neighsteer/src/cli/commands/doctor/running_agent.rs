@@ -1,16 +1,16 @@
 //! Checks that the running agent responds, reports no problems and uses the same settings as
 //! `doctor`.
 
-use std::path::Path;
+use std::{iter::once, path::Path};
 
+use neighsteer_contract::health::TO_DO;
 use neighsteer_ovn::shared_lookup::State;
 
-use super::report::Report;
+use super::report::{Report, Verdict};
 use crate::{
     agent::{
         api::{
-            agent_status::AgentStatus,
-            problems::{healing_problem, problems},
+            agent_status::AgentStatus, health::Finding, problems::healing_problem,
             socket::ControlError,
         },
         format_error_chain,
@@ -97,8 +97,8 @@ fn check_state_file(report: &mut Report, directory: &Path) {
     }
 }
 
-/// Warns if the running agent has problems or is paused, or if its `--mode` or steering feature
-/// gate differs from `settings`.
+/// Lists the running agent's findings, and warns if its `--mode` or steering feature gate differs
+/// from `settings`.
 fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let agent_steers = status.steering_gate;
     let mode_differs = status.mode != settings.connection.host.mode;
@@ -126,42 +126,51 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
             advice,
         );
     }
-    if status.paused {
-        let message = "it is paused, so it is not steering";
-        report.warn("agent", message, "run `neighsteer resume`");
-    }
 
-    for problem in problems(status) {
-        if !report.already_reported(&problem.found) {
-            let advice = problem
-                .advice
-                .as_deref()
-                .unwrap_or("see `neighsteer status`");
-            report.warn("agent", &problem.found, advice);
-        }
-    }
+    add_findings(report, status);
     check_bridge_features(report, status);
-    if !mode_differs && !gate_differs {
+    if !report
+        .checks
+        .iter()
+        .any(|check| check.check == Finding::AGENT)
+    {
         report.ok("agent", "it runs; see `neighsteer status`");
     }
 }
 
-/// Reports the state of the mirror, the shared lookup and healing (the repair of stale MAC
-/// bindings) on each bridge.
-fn check_bridge_features(report: &mut Report, status: &AgentStatus) {
-    for (bridge, mirror) in &status.mirror {
-        let check = format!("mirror on {bridge}");
-        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            report.warn(check, warning, "restart the agent with --mirror auto");
+/// Adds a warning for each of the agent's findings, unless a check has already reported it.
+fn add_findings(report: &mut Report, status: &AgentStatus) {
+    let own_checks = report.checks.clone();
+    for Finding { check, item } in status.findings() {
+        let has_own_name = check != Finding::AGENT;
+        let is_reported = own_checks.iter().any(|own| {
+            own.verdict != Verdict::Ok
+                && (item.is_same_as(&own.found) || (has_own_name && own.check == check))
+        });
+        if is_reported {
+            continue;
         }
+        if has_own_name {
+            report.checks.retain(|own| own.check != check);
+        }
+        let details = item.details.iter().filter(|line| !line.starts_with(TO_DO));
+        let found: Vec<_> = once(&item.text)
+            .chain(details)
+            .map(String::as_str)
+            .collect();
+        let advice = item.advice().unwrap_or("see `neighsteer status`");
+        report.warn(check, found.join("; "), advice);
     }
+}
+
+/// Reports the state of the shared lookup and of healing on each bridge, unless it is a finding.
+fn check_bridge_features(report: &mut Report, status: &AgentStatus) {
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
-        let check = format!("shared lookup on {bridge}");
-        let advice =
-            "check ovn-controller; if this persists, set --no-shared-lookup or --mirror all";
-        match lookup.state {
-            State::Unavailable => report.warn(check, describe_lookup(lookup), advice),
-            _ => report.ok(check, describe_lookup(lookup)),
+        if lookup.state != State::Unavailable {
+            report.ok(
+                format!("shared lookup on {bridge}"),
+                describe_lookup(lookup),
+            );
         }
     }
     for (bridge, healing) in &status.healing {

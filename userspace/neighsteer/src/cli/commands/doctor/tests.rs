@@ -238,7 +238,11 @@ fn duplicate_agent_warnings_are_listed_once() {
         .collect();
     assert_eq!(
         found,
-        ["node a has no MAC", "node b has no MAC", "11 probes"]
+        [
+            "node a has no MAC",
+            "node b has no MAC",
+            "bridge br-ex: 11 probes"
+        ]
     );
 }
 

@@ -3,31 +3,29 @@
 
 pub(crate) mod nodes;
 mod summary;
+mod wait;
 
-use std::{io, path::Path, time::Duration};
+use std::{io, time::Duration};
 
 use clap::ValueEnum as _;
-use neighsteer_contract::{
-    health::{Health, Level, WAIT_IGNORES_INCIDENTS},
-    status::shared_lookup_warning,
-};
+use neighsteer_contract::{health::Level, status::shared_lookup_warning};
 use neighsteer_ovn::shared_lookup::{self, State};
-use tokio::time::{Instant, sleep};
 
-use self::summary::Verbosity;
+use self::{
+    summary::Verbosity,
+    wait::{health_after_wait, wait_until_healthy},
+};
 use super::plural::count;
 use crate::{
     agent::{
         api::{
             agent_status::{AgentStatus, DatapathStatus},
             problems::problems,
-            socket::{Command, ControlError, request_as},
         },
         steering::{BridgeSteering, lasting::Lasting},
     },
     cli::{
         args::{connection::StateArgs, values::seconds},
-        client::answer::Answer,
         output::{Finding, print::Output},
     },
     mirror,
@@ -35,13 +33,10 @@ use crate::{
     redirect,
 };
 
-/// How often `--wait` asks the agent.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
 /// The flags of `neighsteer status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The output begins with OK, WARNING or NOT OK.
+The output begins with OK, WARNING or NOT OK, and the worst finding.
 The exit code is 1 if an agent problem or an incident is listed, and 2 if no agent answers.
 
 Examples:
@@ -55,37 +50,11 @@ pub struct StatusArgs {
     /// Also print the flows, the mirror's rows, all incidents, and why a bridge needs healing or steering
     #[arg(long)]
     details: bool,
-    /// Wait until the agent itself is healthy, for 5 minutes or the given time. Incidents then do
-    /// not change the exit code, but a refused reload does
+    /// Wait until the agent itself is healthy and runs with the settings that its file has now, for
+    /// 5 minutes or the given time. Incidents then do not change the exit code
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0..=86_400))]
     #[arg(num_args = 0..=1, default_missing_value = "5m")]
     wait: Option<u64>,
-}
-
-/// Whether the agent works as it was told to, whatever is wrong on the network.
-fn is_agent_healthy(status: &AgentStatus) -> bool {
-    status.not_ready_reason().is_none()
-        && status.reload_error.is_none()
-        && problems(status).iter().all(|problem| problem.is_incident)
-}
-
-/// Returns the first healthy status, or the last answer once `timeout` has passed.
-async fn wait_until_healthy(
-    state_dir: &Path,
-    timeout: Duration,
-) -> Result<Answer<AgentStatus>, ControlError> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        let answer: Result<Answer<AgentStatus>, _> = request_as(state_dir, Command::Status).await;
-        let is_final = match &answer {
-            Ok(status) => is_agent_healthy(status),
-            Err(error) => matches!(error, ControlError::Denied { .. }),
-        };
-        if is_final || Instant::now() >= deadline {
-            return answer;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
 }
 
 /// Prints the agent's status and returns [`Finding::Found`] if there are any problems.
@@ -113,19 +82,6 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
         Ok(())
     })?;
     Ok(Finding::found_if(health.level == Level::NotOk))
-}
-
-/// Returns the health as `--wait` judges it, so that the statement agrees with the exit code.
-fn health_after_wait(status: &AgentStatus, seconds: u64) -> Health<String> {
-    let mut health = status.health();
-    if !is_agent_healthy(status) {
-        health.level = Level::NotOk;
-        health.summary = format!("{}; it is not healthy after {seconds} s", health.summary);
-    } else if health.level == Level::NotOk {
-        health.level = Level::Warning;
-        health.summary.push_str(WAIT_IGNORES_INCIDENTS);
-    }
-    health
 }
 
 fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
@@ -452,24 +408,5 @@ mirror br-ex: GR_a has 1 binding for 1 follower; these routers have 2 MAC_Bindin
             json!(super::problems(&status)),
             json!([{"found": "a is claimed by b; pods lose a", "advice": "find b", "is_incident": true}])
         );
-    }
-
-    #[test]
-    fn waiting_ignores_incidents_but_not_the_faults_of_the_agent() {
-        for (field, value, is_healthy) in [
-            ("incidents", json!([{}]), true),
-            ("settled", json!(false), false),
-            ("suspended", json!({ "br-ex": "no lock" }), false),
-            ("reload_error", json!("invalid TOML"), false),
-            ("datapath", json!([{ "error": "no BTF" }]), false),
-        ] {
-            let mut status = json!({ "settled": true });
-            status[field] = value;
-            assert_eq!(
-                health_after_wait(&parse_status(status), 0).level != Level::NotOk,
-                is_healthy,
-                "{field}"
-            );
-        }
     }
 }

@@ -5,13 +5,13 @@
 //! agent reports it as a [`Need`], along with its reasons and the recommended next step.
 
 use neighsteer_contract::{
-    health::{Health, Kind, Level},
+    health::{Health, Level},
     need::{Answer, Need},
 };
 
 use crate::{
     agent::{
-        api::{agent_status::AgentStatus, health::next_step},
+        api::{agent_status::AgentStatus, warnings::next_step},
         healing,
     },
     plural::count,
@@ -80,9 +80,12 @@ pub(super) fn lines(
 
 fn health_lines(health: &Health<String>, show_details: bool) -> Vec<String> {
     let mut lines = vec![health.to_string()];
+    if !health.items.kept.is_empty() {
+        lines.push(health.summary.clone());
+    }
     let mut incidents = 0;
     for item in &health.items.kept {
-        if !show_details && matches!(item.kind, Kind::CriticalIncident | Kind::Incident) {
+        if !show_details && item.kind.is_incident() {
             incidents += 1;
             if incidents > MAX_INCIDENTS {
                 continue;
@@ -231,7 +234,7 @@ mod tests {
         status["incidents"] = vec![json!({}); 50].into();
         let with_incidents = lines(&parse_status(status), Verbosity::Brief);
         assert!(with_incidents[0].starts_with("NOT OK: "));
-        assert!(with_incidents[1].starts_with("incident: "));
+        assert!(with_incidents[2].starts_with("incident: "));
         let screen_height = 24;
         assert!(with_incidents.len() < screen_height, "{with_incidents:?}");
     }
@@ -244,7 +247,7 @@ mod tests {
         }));
         let lines = lines(&status, Verbosity::Brief);
         assert!(lines[0].contains("is suspended") && lines[0].ends_with("no lock"));
-        assert_eq!(lines.concat().matches("no lock").count(), 1, "{lines:?}");
+        assert!(!lines[1].contains("no lock"), "{lines:?}");
         assert!(!lines.concat().contains("audit"), "{lines:?}");
     }
 }

@@ -1,0 +1,96 @@
+//! Takes a node's findings from its agent's status, for `status`, `check` and `check --from`.
+
+use std::collections::BTreeMap;
+
+use neighsteer_contract::{
+    health::{Health, Item, Kind, Settings, TO_DO, reload_refused},
+    status::Status,
+};
+use serde::{Deserialize, de::IgnoredAny};
+
+use crate::text::Text;
+
+/// The causes for which `doctor` reports an error, because it sees the fault on the node itself.
+const ERROR_CAUSES: [&str; 4] = [
+    "daemon-down",
+    "frames-dropped",
+    "port-missing",
+    "stale-flows",
+];
+
+/// An agent's status, with further fields that show its health.
+#[derive(Deserialize)]
+pub(crate) struct StatusAnswer {
+    #[serde(flatten)]
+    pub(crate) status: Status,
+    #[serde(default)]
+    pub(crate) suspended: BTreeMap<Text, IgnoredAny>,
+    reload_error: Option<Text>,
+    settings: Option<Settings>,
+    /// Agents up to 0.6.0 do not send this.
+    health: Option<Health>,
+}
+
+impl StatusAnswer {
+    /// Why the agent does not do what it was told, although it has no problem.
+    pub(crate) fn unapplied_settings(&self) -> Option<Text> {
+        let reason = self.settings.as_ref().and_then(|it| it.reason.clone());
+        let refusal = || Some(Text::new(reload_refused(self.reload_error.as_ref()?)));
+        let left_out = || {
+            (self.status.groups.is_empty() && self.status.skipped.0 > 0).then(|| {
+                Text::new("all bridges are left out; `neighsteer status` on the node says why")
+            })
+        };
+        reason.or_else(refusal).or_else(left_out)
+    }
+
+    /// Returns the agent's judgement, or makes one from the fields that an older agent has.
+    pub(crate) fn into_health(self, summary: Text) -> Health {
+        let warning = self.unapplied_settings();
+        if let Some(health) = self.health {
+            return health;
+        }
+        let problems = self.status.problems.iter().flat_map(|list| &list.kept);
+        let problems = problems
+            .filter(|problem| !problem.is_incident)
+            .map(|problem| item(Kind::Problem, &problem.found, problem.advice.as_deref()));
+        let incidents = self.status.incidents.iter().map(|incident| {
+            let text = format!("{} ({})", incident.what, incident.cause);
+            item(Kind::Incident, &text, Some(&incident.advice))
+        });
+        let warning = warning.map(|text| item(Kind::Warning, &text, None));
+        Health::new(summary, problems.chain(incidents).chain(warning).collect())
+    }
+
+    pub(crate) fn into_findings(self) -> Vec<Item> {
+        self.into_health(Text::default()).items.kept
+    }
+}
+
+pub(crate) fn item(kind: Kind, text: &str, advice: Option<&str>) -> Item {
+    let advice = advice.map(|advice| Text::new(format!("{TO_DO}{advice}")));
+    Item {
+        kind,
+        text: Text::new(text),
+        details: advice.into_iter().collect(),
+    }
+}
+
+/// Whether `check` counts the finding as an error, and not as a warning.
+pub(crate) fn is_error(finding: &Item) -> bool {
+    let incident = finding.incident();
+    incident.is_some_and(|(_, cause)| ERROR_CAUSES.contains(&cause))
+}
+
+/// Formats a finding with its advice.
+pub(crate) fn describe(finding: &Item) -> Text {
+    match finding.advice() {
+        Some(advice) => Text::new(format!("{}; {TO_DO}{advice}", finding.text)),
+        None => finding.text.clone(),
+    }
+}
+
+/// Formats a finding for `check`, whose messages begin with their source.
+pub(crate) fn check_message(finding: &Item) -> Text {
+    Text::new(format!("agent: {}", describe(finding)))
+}
