@@ -11,6 +11,7 @@ use std::{
     env, panic,
     path::PathBuf,
     process::ExitCode,
+    sync::Mutex,
     thread::{self, ScopedJoinHandle},
     time::Instant,
 };
@@ -124,8 +125,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(summary::print(&results, &skip_notices))
 }
 
-/// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else. The tests
-/// that measure times start when all three have ended.
+/// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else, which also
+/// takes the VMs' place when they end. The tests that measure times start when all have ended.
 fn run_tiers(
     workspace: &Workspace,
     args: &Args,
@@ -140,6 +141,9 @@ fn run_tiers(
         .partition(plan::Invocation::is_timing_sensitive);
     let (idle_runs, busy_runs): (Vec<_>, Vec<_>) =
         runs.into_iter().partition(|run| run.is_mostly_idle);
+    let queue = |runs: Vec<_>| Mutex::new(runs.into_iter());
+    let (idle_runs, busy_runs) = (queue(idle_runs), queue(busy_runs));
+    let last_runs = Vec::from_iter(last_runs.into_iter().map(|run| queue(vec![run])));
 
     thread::scope(|scope| {
         let vm_thread = machines.map(|machines| scope.spawn(|| run_machines(machines)));
@@ -152,10 +156,19 @@ fn run_tiers(
             seed,
             plain_root,
         };
-        let mut results = runner.run_side_by_side([&busy_runs[..], &idle_runs])?;
-        results.extend(vm_thread.map(join).transpose()?);
-        results.extend(runner.run_side_by_side(last_runs.chunks(1))?);
-        Ok(results)
+        let start = |queue| {
+            let runner = runner.clone();
+            scope.spawn(move || runner.drain(queue))
+        };
+        let threads = [&busy_runs, &idle_runs].map(start);
+        let mut results = Vec::from_iter(vm_thread.map(join));
+        if has_vm {
+            results.extend(runner.drain(&busy_runs));
+        }
+        results.extend(threads.into_iter().flat_map(join));
+        let threads = Vec::from_iter(last_runs.iter().map(start));
+        results.extend(threads.into_iter().flat_map(join));
+        results.into_iter().collect()
     })
 }
 

@@ -17,6 +17,10 @@ const MOSTLY_IDLE: [&str; 2] = ["lab_incidents", "lab_mirroring"];
 /// when nothing else does. They wait most of the time, so they run side by side.
 const TIMING_SENSITIVE: [&str; 2] = ["lab_healing", "lab_resolving"];
 
+/// The longest of the other binaries. It has its own invocation, which can start when the virtual
+/// machines have ended.
+const LONGEST: [&str; 1] = ["lab_steering"];
+
 /// A single `cargo test` invocation.
 #[derive(Debug)]
 pub(super) struct Invocation {
@@ -64,7 +68,8 @@ pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Invocation> {
                 ..run.split_off(MOSTLY_IDLE)
             });
         }
-        runs.push(run);
+        let longest = run.split_off(LONGEST);
+        runs.extend([run, longest]);
     }
     runs.extend(timing_sensitive);
     // Without a selection, cargo would run all tests.
@@ -176,7 +181,7 @@ mod tests {
             let line = format!("\nmod {};", module.trim_end_matches(':'));
             assert_eq!(main_sources.matches(&line).count(), 1, "{module}");
         }
-        for binary in MOSTLY_IDLE.iter().chain(&TIMING_SENSITIVE) {
+        for binary in MOSTLY_IDLE.iter().chain(&TIMING_SENSITIVE).chain(&LONGEST) {
             assert!(tests.join(binary).is_dir());
         }
     }

@@ -1,6 +1,8 @@
 //! Runs `cargo test` for a tier, and counts the results.
 
-use std::{num::NonZero, path::PathBuf, process::Command, thread, time::Instant};
+use std::{
+    iter, num::NonZero, path::PathBuf, process::Command, sync::Mutex, thread, time::Instant,
+};
 
 use super::{Args, plan::Invocation, smoke, summary::TierResult};
 use crate::{
@@ -15,6 +17,7 @@ use crate::{
 const MAX_LAB_CORES: usize = 8;
 
 /// Settings shared by all `cargo test` invocations.
+#[derive(Clone)]
 pub(super) struct Runner<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) args: &'a Args,
@@ -24,17 +27,13 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Executes each of `queues` in order on a thread of its own, printing the output.
-    pub(super) fn run_side_by_side<'a>(
+    /// Executes invocations from `queue` until it is empty, printing the output.
+    pub(super) fn drain(
         &self,
-        queues: impl IntoIterator<Item = &'a [Invocation]>,
-    ) -> anyhow::Result<Vec<TierResult>> {
-        let run_all = |runs: &[_]| runs.iter().map(|run| self.run(run)).collect::<Vec<_>>();
-        thread::scope(|scope| {
-            let start = |runs| scope.spawn(move || run_all(runs));
-            let threads: Vec<_> = queues.into_iter().map(start).collect();
-            threads.into_iter().flat_map(super::join).collect()
-        })
+        queue: &Mutex<impl Iterator<Item = Invocation>>,
+    ) -> Vec<anyhow::Result<TierResult>> {
+        let next = || queue.lock().ok()?.next();
+        iter::from_fn(next).map(|run| self.run(&run)).collect()
     }
 
     fn run(&self, run: &Invocation) -> anyhow::Result<TierResult> {
