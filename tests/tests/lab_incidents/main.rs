@@ -434,6 +434,16 @@ fn scans_and_floods_are_reported() {
     };
     let scan_incident = format!("scan {}", Network(1).external_port());
     wait_for_incidents(&rig, std::slice::from_ref(&scan_incident), scan);
+    // The incident opens with any nine addresses, and lists the others at a later reading.
+    eventually("the incident to list the first address", || {
+        let (report, _) = rig.query_json(&["incidents"]);
+        let listed = report["open"][0]["figures"]["addresses"].as_array();
+        if listed.is_some_and(|addresses| addresses.contains(&json!("172.18.0.100"))) {
+            return Ok(());
+        }
+        scan();
+        Err(report)
+    });
     let failed_step = |address: &str| failing_why_step(&rig, &["tenant-1", address, "--passive"]);
     assert_eq!(failed_step("172.18.0.100").as_deref(), Some("incident"));
     assert_eq!(failed_step("172.18.0.99"), None);
