@@ -17,41 +17,32 @@ pub(super) struct Profile {
 }
 
 /// Returns all profiles for the chart at `chart`.
-pub(super) fn all(chart: &Path) -> [Profile; 9] {
+pub(super) fn all(chart: &Path) -> [Profile; 10] {
     let file = |name| Values::File(chart.join(name));
     let profile = |name, values, template| Profile {
         name,
         values,
         template,
     };
-    let heal = Values::Json(json!({ "heal": true }));
-    let remove = Values::Json(json!({ "global": { "neighsteer": { "remove": true } } }));
+    let agents = |name, values| profile(name, values, ALL_TEMPLATES);
+    let global = |values| Values::Json(json!({ "global": { "neighsteer": values } }));
+    let heal = || Values::Json(json!({ "heal": true }));
+    let openshift = || file("values-openshift.yaml");
+    let namespace = || global(json!({ "namespace": "neighsteer" }));
+    let remove = global(json!({ "remove": true }));
     let monitoring = Values::Json(json!({ "monitoring": {
         "enableServiceMonitor": true, "enablePrometheusRule": true, "enableDashboard": true,
     } }));
-    let namespace =
-        Values::Json(json!({ "global": { "neighsteer": { "namespace": "neighsteer" } } }));
     let policy = Values::Json(json!({ "networkPolicy": { "enabled": true } }));
     [
-        profile("observe", vec![], ALL_TEMPLATES),
-        profile("heal", vec![heal], ALL_TEMPLATES),
-        profile("steer", vec![file("values-steer.yaml")], ALL_TEMPLATES),
-        profile("dpu", vec![file("values-dpu.yaml")], ALL_TEMPLATES),
-        profile(
-            "dpu-host",
-            vec![file("values-dpu-host.yaml")],
-            ALL_TEMPLATES,
-        ),
-        profile(
-            "openshift",
-            vec![file("values-openshift.yaml"), namespace],
-            ALL_TEMPLATES,
-        ),
-        profile(
-            "remove",
-            vec![file("values-steer.yaml"), remove],
-            ALL_TEMPLATES,
-        ),
+        agents("observe", vec![]),
+        agents("heal", vec![heal()]),
+        agents("steer", vec![file("values-steer.yaml")]),
+        agents("dpu", vec![file("values-dpu.yaml")]),
+        agents("dpu-host", vec![file("values-dpu-host.yaml")]),
+        agents("openshift", vec![openshift(), namespace()]),
+        agents("openshift-heal", vec![openshift(), namespace(), heal()]),
+        agents("remove", vec![file("values-steer.yaml"), remove]),
         profile("monitoring", vec![monitoring], "/monitoring.yaml"),
         profile("network-policy", vec![policy], "/network-policy.yaml"),
     ]
