@@ -2,7 +2,7 @@
 
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
-    lab::{BRIDGE, FlowSet, Lab, Release, wait_until},
+    lab::{BRIDGE, Daemon, FlowSet, Lab, Release, wait_until},
 };
 
 use crate::{
@@ -82,4 +82,47 @@ fn warning_precedes_resubmit_limit() {
     .unwrap();
     assert_alert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
     assert_prints(&rig, &["doctor"], EXIT_OK, "turn steering on");
+}
+
+#[test]
+fn observer_traces_a_large_fan_out_only_after_a_change() {
+    const ROUTERS: u64 = 51;
+    /// A round traces two replies to the source, and one to each of up to eight followers.
+    const TRACES_PER_ROUND: usize = 2 + 8;
+    let rig = Rig::new(Lab::builder().release(Release::V1_3).udns(50));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let log_requests = ["vlog/set", "unixctl:file:dbg"];
+    rig.lab.appctl(Daemon::Vswitchd, &log_requests).unwrap();
+    let _agent = rig.agent(&[]);
+    let used = |status: &serde_json::Value| status["resubmits"][BRIDGE]["used"].as_u64();
+    rig.wait_for_status("the first traces", used);
+
+    wait_until(TIMEOUT * 4, "a round without a fan-out", || {
+        let log = rig.lab.daemon_log(Daemon::Vswitchd).unwrap();
+        let traces = log.lines().rev();
+        let count = traces
+            .filter(|line| line.contains("received request ofproto/trace"))
+            .take_while(|line| line.contains("\"br-int\""))
+            .count();
+        if count > TRACES_PER_ROUND {
+            Ok(())
+        } else {
+            Err(format!("only the last {count} traces began on br-int"))
+        }
+    })
+    .unwrap();
+
+    // Like a new OVN, this flow makes each router's copy more expensive, and nothing announces it.
+    let expected = used(&rig.status()).map(|before| before + ROUTERS);
+    let flow = "priority=999,reg7=0,actions=load:1->NXM_NX_REG7[],resubmit(,0)";
+    rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
+    wait_until(TIMEOUT * 4, "one more resubmit for each router", || {
+        let used = used(&rig.status());
+        if used >= expected {
+            Ok(())
+        } else {
+            Err(format!("{used:?} instead of {expected:?}"))
+        }
+    })
+    .unwrap();
 }

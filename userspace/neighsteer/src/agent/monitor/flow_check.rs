@@ -14,7 +14,7 @@ use neighsteer_ovn::node_checks::{
 };
 use tokio::task::JoinSet;
 
-use super::resubmits::{MissedRouters, trace_node_requests, trace_probes};
+use super::resubmits::{MissedRouters, trace_node_requests, trace_probes, trace_single_replies};
 use crate::{
     agent::errors::format_error_chain,
     audit::FollowerNoFlood,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Resubmit budget per round; no new trace starts once it is spent. This is enough to trace all
-/// sample frames on a steered bridge, but only one frame that is copied to many routers.
+/// sample frames on a steered bridge, but only one or two that a small fan-out copies.
 const ROUND_RESUBMITS: usize = 1_000;
 /// How many actions count as one extra entry when estimating the size of a dump.
 const ACTIONS_PER_ENTRY: usize = 32;
@@ -136,10 +136,12 @@ async fn check_bridge(
         *cost += trace_probes(subject, &flows, traces, resubmit_budget, &mut control).await?;
         if is_retrace {
             *cost += trace_node_requests(subject, traces, &mut control).await?;
+            traces.are_outdated = false;
         }
-    }
-    if is_retrace {
-        traces.are_outdated = false;
+        if let Some(round) = optional_work.round {
+            *costs.round.get_or_insert_default() +=
+                trace_single_replies(subject, round, traces, &mut control).await?;
+        }
     }
 
     // If frames are lost and no port fault explains it, check whether no-flood flags do.

@@ -11,7 +11,9 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_ovn::node_checks::{Cost, Subject, Traces, node_request_cost, node_requests};
+use neighsteer_ovn::node_checks::{
+    Cost, FollowerReply, Subject, Traces, node_request_cost, node_requests,
+};
 
 use crate::{
     audit::{
@@ -134,7 +136,8 @@ pub(crate) type MissedRouters = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
 /// Traces the bridge's sample frames. A frame is always traced if it is new or was dropped last
 /// time, so that a repaired fault stops being reported. The others are traced round-robin until
-/// `resubmit_budget` resubmits have been spent.
+/// `resubmit_budget` resubmits have been spent. Only a budget of `usize::MAX` repeats a trace through
+/// a large fan-out.
 pub(crate) async fn trace_probes(
     checked_bridge: &Subject,
     flows: &[InstalledFlow],
@@ -148,6 +151,9 @@ pub(crate) async fn trace_probes(
     let lost = traces.lost(group);
     let mut probes = checked_bridge.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
+    if resubmit_budget < usize::MAX {
+        probes.retain(|(probe, ..)| lost.contains(probe) || !traces.waits_for_change(*probe));
+    }
     // New probes come first, then the least recently traced.
     probes.sort_by_key(|(probe, ..)| traces.sequence_number(*probe));
     for (probe, port, fields) in probes {
@@ -174,13 +180,7 @@ pub(crate) async fn trace_probes(
     // Trace replies to the followers, the gateway routers other than the source.
     for reply in traces.follower_replies(checked_bridge) {
         for (kind, fields) in &reply.frames {
-            let bridge = &reply.bridge;
-            let flow = flow(reply.port.into(), fields);
-            let text = control
-                .trace_text(bridge, &flow)
-                .await
-                .with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
-            let translation = Translation::parse(&text);
+            let translation = trace_reply(&reply, fields, control).await?;
             cost += Cost::for_trace(translation.lookups);
             let should_continue = traces.insert_follower(&reply, *kind, &translation);
             if !should_continue {
@@ -189,6 +189,37 @@ pub(crate) async fn trace_probes(
         }
     }
     Ok(cost)
+}
+
+/// Traces replies to a few single routers, to see whether a large fan-out must be traced again.
+pub(super) async fn trace_single_replies(
+    checked_bridge: &Subject,
+    round: usize,
+    traces: &mut Traces,
+    control: &mut impl TraceSource,
+) -> anyhow::Result<Cost> {
+    let mut cost = Cost::default();
+    for reply in traces.single_replies(checked_bridge, round) {
+        for (kind, fields) in &reply.frames {
+            let translation = trace_reply(&reply, fields, control).await?;
+            cost += Cost::for_trace(translation.lookups);
+            traces.invalidate_if_reply_changed(&reply, *kind, &translation);
+        }
+    }
+    Ok(cost)
+}
+
+async fn trace_reply(
+    reply: &FollowerReply,
+    fields: &Fields,
+    control: &mut impl TraceSource,
+) -> anyhow::Result<Translation> {
+    let bridge = &reply.bridge;
+    let text = control
+        .trace_text(bridge, &flow(reply.port.into(), fields))
+        .await
+        .with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+    Ok(Translation::parse(&text))
 }
 
 /// Traces requests for the node's own address. These are expensive and never affect an incident, so

@@ -29,7 +29,41 @@ pub struct FollowerReply {
     pub port: OfPort,
     /// One reply frame per IP family. The second is only traced if the first is lost.
     pub frames: Vec<(TrafficKind, Fields)>,
-    router: Arc<str>,
+    pub(super) router: Arc<str>,
+}
+
+impl FollowerReply {
+    pub(super) fn new(
+        checked_bridge: &Subject,
+        router: &GatewayRouter,
+        frames: &[(TrafficKind, Fields)],
+    ) -> Option<Self> {
+        let (bridge, port) = checked_bridge.names.peer_of(&router.patch_port)?;
+        Some(Self {
+            bridge,
+            port,
+            frames: frames.to_vec(),
+            router: Arc::clone(&router.name),
+        })
+    }
+}
+
+/// Returns one sample reply for each IP family.
+pub(super) fn unicast_frames(group: &BridgeGroup) -> Vec<(TrafficKind, Fields)> {
+    sample_frames(group)
+        .into_iter()
+        .filter(|(kind, _)| !kind.is_multicast())
+        .map(|(kind, frame)| (kind, Fields::from_frame(&frame)))
+        .collect()
+}
+
+/// Returns `true` if a traced reply certainly causes no packet-in.
+pub(super) fn is_reply_lost(translation: &Translation) -> bool {
+    // Traces that pass through conntrack are unreliable because they have to guess the connection
+    // state. Such a trace has more than one list of datapath actions.
+    let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
+    let mut visits = translation.visits.iter();
+    is_certain && visits.all(|visit| visit.to_controller == 0)
 }
 
 /// Tracks followers that lose replies, meaning that their latest trace did not produce a packet-in.
@@ -50,8 +84,7 @@ impl FollowerReplies {
     pub(super) fn start_check(&mut self, checked_bridge: &Subject) -> Vec<FollowerReply> {
         let followers = &checked_bridge.group.followers;
         let lost = &self.lost;
-        let mut frames = sample_frames(&checked_bridge.group);
-        frames.retain(|(kind, _)| !kind.is_multicast());
+        let frames = unicast_frames(&checked_bridge.group);
         if lost.is_empty() {
             self.traced.clear();
         } else {
@@ -75,18 +108,7 @@ impl FollowerReplies {
             .iter()
             .enumerate()
             .filter(|(index, router)| batch.contains(index) || lost.contains_key(&router.name))
-            .filter_map(|(_, router)| {
-                let (bridge, port) = checked_bridge.names.peer_of(&router.patch_port)?;
-                Some(FollowerReply {
-                    bridge,
-                    port,
-                    frames: frames
-                        .iter()
-                        .map(|(kind, frame)| (*kind, Fields::from_frame(frame)))
-                        .collect(),
-                    router: Arc::clone(&router.name),
-                })
-            })
+            .filter_map(|(_, router)| FollowerReply::new(checked_bridge, router, &frames))
             .collect();
 
         // Tracing can fail, so keep a reply marked as lost until a trace shows it arriving or we
@@ -109,14 +131,7 @@ impl FollowerReplies {
             .entry(Arc::clone(&reply.router))
             .or_default()
             .insert(kind);
-        // Traces that pass through conntrack are unreliable because they have to guess the
-        // connection state. Such a trace has more than one list of datapath actions.
-        let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
-        let is_lost = is_certain
-            && translation
-                .visits
-                .iter()
-                .all(|visit| visit.to_controller == 0);
+        let is_lost = is_reply_lost(translation);
 
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
         // The frames are traced in order, and tracing may stop at the first one that gets through.

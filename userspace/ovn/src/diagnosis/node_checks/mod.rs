@@ -6,6 +6,7 @@
 //! in time, and [`FaultHistory`] filters out transient faults caused by restarts.
 
 mod budget;
+mod changes;
 mod daemons;
 mod fault;
 mod follower_replies;

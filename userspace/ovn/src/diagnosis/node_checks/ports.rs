@@ -12,6 +12,7 @@ use std::{
 use super::{
     Fault, Subject,
     fault::{Certainty, format_networks, network_names},
+    probes::ALWAYS_TRACED_ROUTERS,
 };
 use crate::{
     base::text::names,
@@ -32,7 +33,7 @@ const RESTART_ADVICE: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
 /// How many followers have their flows dumped in each round.
-const FOLLOWERS_PER_ROUND: usize = 8;
+pub(super) const FOLLOWERS_PER_ROUND: usize = 8;
 /// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP
 /// family, and one for all other frames.
 const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
@@ -41,13 +42,14 @@ const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 /// batches because a bridge has dozens per network.
 #[must_use]
 pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
-    if group.followers.is_empty() {
-        return Vec::new();
-    }
-    let mut batches = group.followers.chunks(FOLLOWERS_PER_ROUND);
-    let index = round % batches.len();
-    let batch = batches.nth(index).unwrap_or_default();
+    let batch = followers_in_round(group, round);
     batch.iter().map(in_port_match).collect()
+}
+
+pub(super) fn followers_in_round(group: &BridgeGroup, round: usize) -> &[GatewayRouter] {
+    let mut batches = group.followers.chunks(FOLLOWERS_PER_ROUND);
+    let index = round.checked_rem(batches.len()).unwrap_or(0);
+    batches.nth(index).unwrap_or_default()
 }
 
 fn in_port_match(router: &GatewayRouter) -> Match {
@@ -57,11 +59,11 @@ fn in_port_match(router: &GatewayRouter) -> Match {
     }
 }
 
-/// Returns match filters covering the flows that [`port_faults`] inspects.
+/// Returns match filters covering the flows that [`port_faults`] inspects, and those of the routers
+/// whose requests are always traced.
 #[must_use]
 pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
-    vec![
-        in_port_match(&group.source),
+    let by_mac = [
         Match {
             dl_dst: Some(group.bridge_mac),
             ..Match::default()
@@ -70,7 +72,9 @@ pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
             dl_src: Some(group.bridge_mac),
             ..Match::default()
         },
-    ]
+    ];
+    let routers = group.routers().take(ALWAYS_TRACED_ROUTERS);
+    routers.map(in_port_match).chain(by_mac).collect()
 }
 
 /// Compares the port numbers in ovnkube-node's flows with the bridge's ports.

@@ -8,6 +8,7 @@ use std::{
 
 use neighsteer_contract::need::{Observed, Setup};
 
+use super::changes::is_for_data;
 use crate::{
     diagnosis::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes},
     ids::OfPort,
@@ -23,7 +24,7 @@ use crate::{
 };
 
 /// The first two routers, the source and one follower, are always traced.
-const ALWAYS_TRACED_ROUTERS: usize = 2;
+pub(super) const ALWAYS_TRACED_ROUTERS: usize = 2;
 /// Maximum number of extra followers to trace because a foreign flow matches their port.
 const MAX_SUSPECTS: usize = 4;
 
@@ -158,6 +159,7 @@ impl Subject {
             .iter()
             .map(|installed| &installed.flow)
             .filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE)
+            .filter(|flow| !is_for_data(&flow.matches))
             .filter_map(|flow| flow.matches.in_port)
             .collect();
         suspect_ports.extend(

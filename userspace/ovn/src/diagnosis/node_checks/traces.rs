@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
 };
 
@@ -11,6 +10,7 @@ use neighsteer_contract::need;
 
 use super::{
     Fault, Probe, Resubmits, Subject,
+    changes::Inputs,
     fault::{ADVERTISEMENTS, ARP_REPLIES, Certainty, format_networks, network_names},
     follower_replies::{FollowerReplies, FollowerReply},
     resubmits::{is_near_resubmit_limit, vlan_suffix},
@@ -24,9 +24,12 @@ use crate::{
     },
     ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
-    openflow::{InstalledFlow, PortDescription, Protocol},
     steering::plan::{STARTUP_COOKIE, STEERING_PRIORITY},
 };
+
+/// Open vSwitch cannot interrupt a trace. This many resubmits take as long as all traces of a round
+/// on a steered bridge.
+const MAX_PERIODIC_RESUBMITS: usize = 1_000;
 
 /// The summary of one trace.
 #[derive(Clone, Debug, Default)]
@@ -92,8 +95,7 @@ pub struct Traces {
     next_sequence_number: u64,
     /// The separately traced replies to each follower.
     pub(super) followers: FollowerReplies,
-    /// A hash of the flows and flags at the last check.
-    bridge_hash: Option<u64>,
+    pub(super) inputs: Inputs,
     /// Whether something has changed since all probes were last traced.
     pub are_outdated: bool,
     /// Cost of the most expensive request for the node's address, if traced.
@@ -101,27 +103,19 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Marks the traces as outdated if the no-flood flags or any flows relevant to ARP and NDP have
-    /// changed since the last call.
-    pub fn invalidate_if_changed(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
-        let mut hashes = BTreeSet::new();
-        for InstalledFlow { flow, .. } in flows {
-            // Skip IP flows, which change with every service. If one affects NDP, the periodic
-            // trace will catch it.
-            if !matches!(flow.matches.protocol, Some(Protocol::Ip | Protocol::Ipv6)) {
-                let mut hasher = DefaultHasher::new();
-                flow.hash(&mut hasher);
-                hashes.insert(hasher.finish());
-            }
-        }
-        let mut hasher = DefaultHasher::new();
-        hashes.hash(&mut hasher);
-        for port in ports.iter().filter(|port| port.no_flood) {
-            port.ofport.hash(&mut hasher);
-        }
-        let hash = Some(hasher.finish());
-        self.are_outdated |= self.bridge_hash != hash;
-        self.bridge_hash = hash;
+    /// Returns `true` if `probe` is too expensive to trace periodically, because it is copied to
+    /// many routers. That excludes localnet floods, whose cost can change without any other sign.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waits_for_change(&self, probe: Probe) -> bool {
+        self.summaries.get(&probe).is_some_and(|summary| {
+            summary.lookups > MAX_PERIODIC_RESUBMITS && summary.localnet_lookups == 0
+        })
+    }
+
+    pub(super) fn any_waits_for_change(&self) -> bool {
+        let mut probes = self.summaries.keys();
+        probes.any(|probe| self.waits_for_change(*probe))
     }
 
     /// Discards traces for probes that are not in `probes`.
