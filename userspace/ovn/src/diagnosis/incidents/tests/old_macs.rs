@@ -77,7 +77,7 @@ fn unanswered_requests_count_only_against_a_next_hop_that_does_not_forward() {
                 has_answered: true,
                 silent_since: None,
             };
-            segment.attempts = Vec::from_iter(is_forwarding.then_some(answered));
+            segment.attempts = is_forwarding.then_some(answered).into_iter().collect();
             segment.send_requests(ip("172.18.0.1"), requests);
             segment.advance_periods(1);
         }

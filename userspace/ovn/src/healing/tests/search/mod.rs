@@ -103,7 +103,7 @@ fn search(is_ipv6: bool) {
             Play::timeline(*setup, history)
         );
     }
-    assert_eq!(Vec::from_iter(states), STATES);
+    assert_eq!(states.into_iter().collect::<Vec<_>>(), STATES);
 }
 
 #[test]
