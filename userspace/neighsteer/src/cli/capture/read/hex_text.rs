@@ -220,8 +220,10 @@ impl<'a> HexText<'a> {
                 } else {
                     None
                 };
-                let frame = Link::Ethernet.frame(&bytes, UNKNOWN_WIRE_LENGTH);
-                self.ready.push_back(frame.map_err(CaptureError::Frame));
+                let line = self.line_number;
+                let frame = decode(&bytes)
+                    .map_err(|problem| CaptureError::Frame(format!("line {line} {problem}")));
+                self.ready.push_back(frame);
             }
             invalid_or_too_long => {
                 let line = self.line_number;
@@ -380,9 +382,7 @@ impl Dump {
             if bytes.starts_with(&PCAP_MAGIC) || bytes.starts_with(&PCAPNG_MAGIC) {
                 return Err("shows a capture file, not a frame: pass that file itself".to_owned());
             }
-            let link = Link::detect(&bytes, self.is_cut)
-                .ok_or("has no link-layer header: use tcpdump's -xx or -XX, not -x or -X")?;
-            let frame = link.frame(&bytes, UNKNOWN_WIRE_LENGTH)?;
+            let frame = decode(&bytes)?;
             Ok(CapturedFrame {
                 is_cut: self.is_cut,
                 ..frame
@@ -391,6 +391,15 @@ impl Dump {
         let line = self.first_line;
         frame.map_err(|problem| CaptureError::Frame(format!("the dump at line {line} {problem}")))
     }
+}
+
+/// Reads a frame of unknown link type. An error is phrased to follow "the dump …".
+fn decode(bytes: &[u8]) -> Result<CapturedFrame, String> {
+    let link = Link::detect(bytes).ok_or(
+        "is no Ethernet frame, because it has no link-layer header: use tcpdump's -xx or -XX, not \
+         -x or -X, or copy the whole frame in Wireshark",
+    )?;
+    link.frame(bytes, UNKNOWN_WIRE_LENGTH)
 }
 
 /// Strips terminal colours (printed by xxd) and replaces non-breaking spaces (copied from web

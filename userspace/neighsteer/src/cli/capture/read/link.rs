@@ -9,12 +9,12 @@ use crate::ids::Mac;
 const LINKTYPE_ETHERNET: i32 = 1;
 const LINKTYPE_LINUX_SLL: i32 = 113;
 const LINKTYPE_LINUX_SLL2: i32 = 276;
+const IPV4_HEADER_BYTES: usize = 20;
 const IPV6_HEADER_BYTES: usize = 40;
-/// The first byte of an IPv4 header that is 20 bytes long.
-const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
-const DONT_FRAGMENT: u8 = 0x40;
-/// The highest packet type that we expect in a cooked header, `PACKET_OUTGOING`.
-const MAX_PACKET_TYPE: u8 = 4;
+const VLAN_TAG_BYTES: usize = 4;
+const ICMPV6: u8 = 58;
+/// The highest packet type in a cooked header, `PACKET_KERNEL`.
+const MAX_PACKET_TYPE: u8 = 7;
 const MAC_LEN: u8 = 6;
 
 /// A frame read from a capture.
@@ -62,51 +62,59 @@ impl Link {
         }
     }
 
-    /// Guesses a hex dump's link type from its first bytes. Returns `None` if it starts directly
+    /// Guesses the link type of hex text from its first bytes. Returns `None` if it starts directly
     /// with an ARP or IP header. None of these patterns resembles a real MAC address.
-    pub(super) fn detect(bytes: &[u8], is_cut: bool) -> Option<Self> {
-        let ipv6_length_matches = |high, low| {
-            let length = IPV6_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
-            length == bytes.len() || (is_cut && length > bytes.len())
-        };
-        // IPv4, ARP, IPv6, 802.1Q or 802.1ad.
-        let has_ethertype = matches!(
-            bytes.get(12..14),
-            Some([0x08, 0x00 | 0x06] | [0x86, 0xdd] | [0x81, 0x00] | [0x88, 0xa8])
-        );
-        // SLL2: protocol (2 bytes), reserved (2), interface index (4), hardware type (2),
-        // packet type (1) and address length (1).
-        let starts_with_ethertype = matches!(bytes.first(), Some(0x08 | 0x81 | 0x86 | 0x88));
-        // The reserved bytes and the top byte of the interface index are zero.
-        let starts_like_sll2 = starts_with_ethertype && matches!(bytes.get(2..5), Some([0, 0, 0]));
-        let has_sll2_type_and_length =
-            matches!(bytes.get(10..12), Some([0..=MAX_PACKET_TYPE, 0 | MAC_LEN]));
-        match *bytes {
-            // A bare ARP header: Ethernet, IPv4, and their address lengths.
-            [0, 1, 8, 0, 6, 4, 0, ..] => None,
-            // A bare IPv4 header, unfragmented and without options.
-            [
-                IPV4_WITHOUT_OPTIONS,
-                _,
-                _,
-                _,
-                _,
-                _,
-                0 | DONT_FRAGMENT,
-                0,
-                ..,
-            ] if !has_ethertype => None,
-            // A bare IPv6 header. `high` and `low` are the bytes of its payload length.
-            [0x60..=0x6f, _, _, _, high, low, ..]
-                if !has_ethertype && ipv6_length_matches(high, low) =>
-            {
-                None
+    pub(super) fn detect(bytes: &[u8]) -> Option<Self> {
+        let from = |offset: usize| bytes.get(offset..).unwrap_or_default();
+        let is_like_ethernet = starts_with_ethertype(from(12));
+        // Some versions of `tcpdump -x` keep the last four bytes of a tagged frame's header.
+        let follows_tag = starts_with_ethertype(from(2)) && !is_like_ethernet;
+        let starts_with_packet = |bytes: &[u8]| match *bytes {
+            // ARP: the hardware type, IPv4, and their address lengths.
+            [0, 1 | 6, 8, 0, MAC_LEN, 4, 0, ..] => true,
+            // IPv6 with the next header and hop limit of NDP. Its source address is where an
+            // Ethernet frame has its type.
+            [0x60..=0x6f, _, _, _, 0, _, ICMPV6, 255, ..] => true,
+            // Other IPv6 and IPv4, by the version and a plausible length or fragment field.
+            [0x60..=0x6f, _, _, _, 0..=0x23, _, _, _, _, ..] => {
+                !is_like_ethernet && bytes.len() >= IPV6_HEADER_BYTES
             }
-            // SLL: packet type, hardware type (Ethernet, loopback, none) and address length.
-            [0, 0..=MAX_PACKET_TYPE, 0, 1, 0, MAC_LEN, ..]
-            | [0, 0..=MAX_PACKET_TYPE, 3, 4, 0, MAC_LEN, ..]
-            | [0, 0..=MAX_PACKET_TYPE, 0xff, 0xfe, 0, 0, ..] => Some(Self::Sll),
-            _ if starts_like_sll2 && has_sll2_type_and_length => Some(Self::Sll2),
+            [0x45..=0x4f, _, _, _, _, _, 0x00..=0x7f, _, _, _, ..] => {
+                !is_like_ethernet && bytes.len() >= IPV4_HEADER_BYTES
+            }
+            _ => false,
+        };
+        match *bytes {
+            _ if starts_with_packet(bytes) => None,
+            _ if follows_tag && starts_with_packet(from(VLAN_TAG_BYTES)) => None,
+            // SLL: packet type, hardware type and address length. Its protocol is at offset 14.
+            [0, 0..=MAX_PACKET_TYPE, high, low, 0, length, ..]
+                if is_link_address([high, low], length)
+                    && (!is_like_ethernet || starts_with_ethertype(from(14))) =>
+            {
+                Some(Self::Sll)
+            }
+            // SLL2: protocol, two reserved bytes, interface index, hardware type, packet type and
+            // address length.
+            [
+                _,
+                _,
+                0,
+                0,
+                0,
+                _,
+                _,
+                _,
+                high,
+                low,
+                0..=MAX_PACKET_TYPE,
+                length,
+                ..,
+            ] if is_link_address([high, low], length)
+                && (!is_like_ethernet || starts_with_ethertype(bytes)) =>
+            {
+                Some(Self::Sll2)
+            }
             _ => Some(Self::Ethernet),
         }
     }
@@ -155,4 +163,24 @@ impl Link {
             ..CapturedFrame::default()
         })
     }
+}
+
+/// Whether `bytes` start with the type of IPv4, ARP, IPv6, 802.1Q or 802.1ad.
+const fn starts_with_ethertype(bytes: &[u8]) -> bool {
+    matches!(
+        bytes,
+        [0x08, 0x00 | 0x06, ..] | [0x86, 0xdd, ..] | [0x81, 0x00, ..] | [0x88, 0xa8, ..]
+    )
+}
+
+/// Whether a cooked header can have this hardware type and address length: Ethernet, InfiniBand,
+/// loopback and IP tunnels, or no link layer.
+const fn is_link_address(hardware_type: [u8; 2], length: u8) -> bool {
+    matches!(
+        (hardware_type, length),
+        ([0, 1], 0 | MAC_LEN)
+            | ([0, 32], 20)
+            | ([3, _], 0 | 4 | MAC_LEN | 16)
+            | ([0xff, 0xfe | 0xff], 0)
+    )
 }

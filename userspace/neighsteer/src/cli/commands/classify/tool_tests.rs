@@ -146,6 +146,74 @@ fn unsupported_dumps_are_rejected_with_advice() {
     );
 }
 
+/// Returns the bytes of each frame in a dump of tcpdump, as Wireshark copies a hex stream.
+fn hex_streams(name: &str) -> Vec<String> {
+    let text = String::from_utf8(read_fixture(name)).unwrap();
+    let mut streams = Vec::new();
+    for line in text.lines() {
+        match line.split_once(":  ") {
+            Some((_, row)) => {
+                let stream: &mut String = streams.last_mut().unwrap();
+                stream.push_str(&row.replace(' ', ""));
+            }
+            None => streams.push(String::new()),
+        }
+    }
+    streams
+}
+
+#[test]
+fn hex_stream_of_a_capture_on_any_is_read() {
+    for name in ["real-tcpdump-any-xx.txt", "real-tcpdump-any-sll-xx.txt"] {
+        let text = hex_streams(name).join("\n");
+        assert_eq!(summary(text.as_bytes()), COOKED, "{name}");
+    }
+}
+
+#[test]
+fn packet_without_a_link_header_is_refused_in_every_layout() {
+    let [arp, ns] = hex_streams("real-tcpdump-x.txt").try_into().unwrap();
+    let ping = "4500001c0001400040010000ac120003ac1200010800f7ff00000000";
+    for packet in [
+        ping.to_owned(),
+        format!("00640806{arp}"),
+        format!("006486dd{ns}"),
+        // Cut short, and with a source address that looks like the type of an Ethernet frame.
+        ns[..96].to_owned(),
+        ns.replacen("fe8000000000", "fd0000000800", 1),
+        arp,
+        ns,
+    ] {
+        let rows = packet.as_bytes().chunks(32).enumerate();
+        let dump = rows.map(|(row, hex)| {
+            let words: Vec<_> = hex.chunks(4).map(String::from_utf8_lossy).collect();
+            format!("\t0x{:04x}:  {}", 16 * row, words.join(" "))
+        });
+        for text in [&dump.collect::<Vec<_>>().join("\n"), &packet] {
+            let (frames, error) = classify_to_json(text.as_bytes());
+            assert!(
+                frames.is_empty() && error.contains("is no Ethernet frame"),
+                "{text}: {frames:?} {error}"
+            );
+        }
+    }
+}
+
+#[test]
+fn ethernet_frame_to_a_mac_that_resembles_another_header_is_read() {
+    let request = &hex_streams("real-tcpdump-xx.txt")[0];
+    for mac in [
+        "000000010006",
+        "600000000020",
+        "460000280001",
+        "000486dd6000",
+    ] {
+        let (frames, error) = classify_to_json(format!("{mac}{}", &request[12..]).as_bytes());
+        assert_eq!(frames[0]["source"], "02:42:ac:12:00:03", "{mac}: {error}");
+        assert_eq!(frames[0]["kind"], "arp-request", "{mac}");
+    }
+}
+
 #[test]
 fn parsing_resumes_after_dump_with_missing_row() {
     for name in ["real-tcpdump-xx.txt", "real-tshark-x.txt"] {
