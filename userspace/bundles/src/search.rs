@@ -324,10 +324,17 @@ impl Visitor for Searcher<'_> {
         let parts = listing.parts.keys().take(MAX_ENTRIES);
         let checksums: Checksums = serde_json::from_slice(&bytes).unwrap_or_default();
         let checksums = checksums.by_name.into_iter().take(MAX_ENTRIES);
+        let path = self.input.path(directory);
+        // Up to 0.7.0, an empty `node-name` left the agent and its bundle without a name.
+        let node = if recording.node.is_empty() {
+            path.to_string_lossy().into_owned()
+        } else {
+            recording.node.chars().take(MAX_NODE_NAME_CHARS).collect()
+        };
         self.bundles.push(BundleInfo {
-            path: self.input.path(directory),
+            path,
             format: signature.format,
-            node: recording.node.chars().take(MAX_NODE_NAME_CHARS).collect(),
+            node,
             at_ms: recording.at_ms,
             is_damaged: false,
             root_entry: directory.to_owned(),

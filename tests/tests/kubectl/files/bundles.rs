@@ -231,3 +231,27 @@ fn changed_byte_in_any_file_with_a_checksum_is_found() {
         .check_from("node")
         .expect(EXIT_ERROR, &[part, "no checksum"]);
 }
+
+/// With `node-name = ""`, agents up to 0.7.0 record bundles without a name.
+#[test]
+fn bundles_without_a_node_name_open() {
+    let workdir = Workdir::new();
+    let folder = workdir.dir.path().join("nameless");
+    fs::create_dir(&folder).unwrap();
+    for (copy, later_ms) in [("one", 0), ("two", 1)] {
+        let bundle = unpack_recording(&workdir, "0.7.0-healthy");
+        let named = workdir.check_from("node");
+        edit_json(bundle.join("manifest.json"), |manifest| {
+            manifest["node"] = json!("");
+            // Identical manifests would be copies of one bundle.
+            manifest["at_ms"] = json!(manifest["at_ms"].as_i64().unwrap() + later_ms);
+        });
+        let nameless = workdir.check_from("node");
+        assert_eq!(nameless.code, named.code, "{}", nameless.stderr);
+        assert!(!nameless.stdout.contains("damaged"), "{}", nameless.stdout);
+        neighsteer(&workdir, "audit").expect(EXIT_OK, &["is steered"]);
+        fs::rename(bundle, folder.join(copy)).unwrap();
+    }
+    let mut incidents = workdir.command(binary(), "incidents --from nameless");
+    PluginOutput::from(incidents.output().unwrap()).expect(EXIT_OK, &["2 nodes"]);
+}

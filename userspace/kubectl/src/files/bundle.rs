@@ -120,8 +120,7 @@ impl Parts {
         self.integrity.add(&part, content);
         if part == MANIFEST {
             let manifest = serde_json::from_reader::<_, Manifest>(content).ok();
-            self.manifest =
-                manifest.filter(|manifest| manifest.format > 0 && !manifest.node.is_empty());
+            self.manifest = manifest.filter(|manifest| manifest.format > 0);
             return;
         }
         if let Some(bridge) = dumped_bridge(&part) {
@@ -290,6 +289,10 @@ impl Parts {
             node.add_note(NO_CHECKSUMS);
         }
         node.add_note("to count the resubmits, run `neighsteer audit --from` on its bundle");
+        // Up to 0.7.0, an empty `node-name` left the agent and its bundle without a name.
+        if manifest.node.is_empty() {
+            return Ok((name.to_string(), node));
+        }
         Ok((manifest.node, node))
     }
 }

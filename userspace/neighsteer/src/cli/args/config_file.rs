@@ -75,7 +75,7 @@ impl ConfigFile {
     ) {
         let agent = agent.clone().mut_args(|flag| flag.env(None));
         for (key, raw_values) in values {
-            if let Ok((name, raw_values)) = parse_setting(&key, &raw_values.into(), &agent) {
+            if let Ok(Some((name, raw_values))) = parse_setting(&key, &raw_values.into(), &agent) {
                 self.values.insert(name.to_owned(), raw_values);
                 self.from_running_agent.insert(name.to_owned());
             }
@@ -118,10 +118,8 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     let mut values = BTreeMap::new();
     for (key, value) in table {
         match parse_setting(&key, &value, &agent) {
-            // An empty array would remove the default of a flag that needs a value. It counts as
-            // not set, like an empty variable.
-            Ok((name, raw_values)) if raw_values.is_empty() && !is_list(name, &agent) => {}
-            Ok((name, raw_values)) => {
+            Ok(None) => {}
+            Ok(Some((name, raw_values))) => {
                 if values.insert(name.to_owned(), raw_values).is_some() {
                     errors.push(format!("{name} is set twice, in different spellings"));
                 }
@@ -155,12 +153,13 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     )
 }
 
-/// Validates one entry and returns the flag's long name and raw values.
+/// Validates one entry and returns the flag's long name and raw values, or `None` if the value is
+/// empty.
 fn parse_setting<'a>(
     key: &str,
     value: &toml::Value,
     agent: &'a Command,
-) -> Result<(&'a str, Vec<String>), String> {
+) -> Result<Option<(&'a str, Vec<String>)>, String> {
     let names: Vec<&str> = agent
         .get_arguments()
         .filter(|flag| flag.get_id() != "dry_run")
@@ -198,6 +197,13 @@ fn parse_setting<'a>(
         value => vec![to_text(value)?],
     };
 
+    // An empty value counts as not set, like an empty variable or chart value. Only for a list is
+    // `[]` a value.
+    let is_empty_list = raw_values.is_empty() && is_list(name, agent);
+    if !is_empty_list && raw_values.iter().all(|text| text.trim().is_empty()) {
+        return Ok(None);
+    }
+
     // Validate the values by letting clap parse them as flags.
     let flag_args = raw_values.iter().map(|text| format!("--{name}={text}"));
     let command_line = ["agent".to_owned()].into_iter().chain(flag_args);
@@ -206,7 +212,7 @@ fn parse_setting<'a>(
         Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
             Err(one_line_message(&error))
         }
-        _ => Ok((name, raw_values)),
+        _ => Ok(Some((name, raw_values))),
     }
 }
 
@@ -311,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_array_leaves_any_setting_at_its_default() {
+    fn empty_value_leaves_any_setting_at_its_default() {
         let settings_from = |text: &str| {
             let file = ConfigFile {
                 values: parse_config(text).unwrap(),
@@ -328,7 +334,10 @@ mod tests {
         let defaults = settings_from("");
         let flags = <AgentSettings as clap::Args>::augment_args(Command::new("agent"));
         for name in flags.get_arguments().filter_map(Arg::get_long) {
-            assert_eq!(settings_from(&format!("{name} = []")), defaults, "{name}");
+            for empty in ["[]", "''", "' '", "['']"] {
+                let text = format!("{name} = {empty}");
+                assert_eq!(settings_from(&text), defaults, "{text}");
+            }
         }
     }
 

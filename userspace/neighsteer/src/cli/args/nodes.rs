@@ -87,7 +87,7 @@ impl NodeArgs {
         let source = self.nodes.clone().map(|source| match source.to_str() {
             Some("kubernetes") => SourceConfig::Kubernetes {
                 kubeconfig: self.kubeconfig.clone(),
-                context: self.kube_context.clone(),
+                context: self.kube_context.clone().filter(|name| !name.is_empty()),
             },
             _ => SourceConfig::Files(source),
         });
@@ -95,7 +95,7 @@ impl NodeArgs {
         let max_delay_ms = debounce_ms.saturating_mul(5);
         NodeConfig {
             source,
-            name: self.node_name.clone(),
+            name: self.node_name.clone().filter(|name| !name.is_empty()),
             bindings: self.node_bindings.unwrap_or(default_bindings),
             static_rows: self.node_static_rows,
             settings: Settings {

@@ -51,7 +51,7 @@ impl NodeName {
             .try_get_matches_from([""]);
         let sources = [innermost, &defaults.unwrap_or_default()];
         Self {
-            explicit: first_value(sources, "node_name"),
+            explicit: first_value(sources, "node_name").filter(|name: &String| !name.is_empty()),
             state_dir: first_value(sources, "state_dir"),
             cached: OnceCell::new(),
         }
