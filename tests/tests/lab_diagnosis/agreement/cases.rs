@@ -55,6 +55,7 @@ pub(super) fn problems() -> Vec<Value> {
         json!({"groups": [{"no_drop": "frames cannot be dropped"}]}),
         json!({"groups": []}),
         json!({"groups": [], "skipped": [{"object": "br-ex", "reason": "it has no uplink"}]}),
+        json!({"groups": [], "skipped": [{"object": "Open_vSwitch", "reason": "no system-id"}]}),
         json!({"mirror_lock": "waiting"}),
         json!({"mirror": {"br-ex": {"mode": {"packet_ins": false}}}}),
         json!({"datapath": [{"error": "no BTF"}]}),

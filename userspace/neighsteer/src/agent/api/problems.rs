@@ -72,7 +72,13 @@ pub(super) fn agent_problems(status: &AgentStatus) -> Vec<Problem> {
             reasons.map(|reason| Problem::new(format!("bridge {}: {reason}", group.bridge))),
         );
     }
-    if status.should_steer() && status.groups.is_empty() {
+    let mut skipped = status.skipped.iter();
+    if let Some(root) = skipped.find(|skipped| *skipped.object == *"Open_vSwitch") {
+        problems.push(Problem::new(root.to_string()).with_advice(
+            "run `ovs-vsctl set Open_vSwitch . external_ids:system-id=ID` with the node's \
+             annotation k8s.ovn.org/node-chassis-id, and then restart ovnkube-node",
+        ));
+    } else if status.should_steer() && status.groups.is_empty() {
         problems.push(Problem::new(if status.skipped.is_empty() {
             "no bridge is steered, because none has a gateway router for this node"
         } else {

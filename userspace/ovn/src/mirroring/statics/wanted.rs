@@ -131,7 +131,8 @@ pub fn wanted(
 
     let mut warnings = BTreeSet::new();
     match own_name {
-        None => {
+        // Without a chassis name, the Node objects are not at fault.
+        None if topology.chassis.is_some() => {
             warnings.insert(Warning::OwnNodeUnknown);
         }
         Some(chosen) if own_names.len() > 1 => {
@@ -140,7 +141,7 @@ pub fn wanted(
                 chosen: Arc::clone(chosen),
             });
         }
-        Some(_) => {}
+        _ => {}
     }
 
     let node_masquerade_subnets = own_name
