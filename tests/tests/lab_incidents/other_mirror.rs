@@ -3,7 +3,10 @@
 
 use std::net::IpAddr;
 
-use neighsteer_tests::lab::{FlowSet, GATEWAY_MAC, Lab, Network};
+use neighsteer_tests::{
+    exit_code::EXIT_FAULT,
+    lab::{FlowSet, GATEWAY_MAC, Lab, Network},
+};
 
 use crate::{
     faults::{Mode, provoke_incidents, send_from_pod, start_node},
@@ -57,4 +60,24 @@ fn observer_reports_unmirrored_rows() {
 #[test]
 fn steering_agent_reports_unmirrored_rows_while_standing_down() {
     check_missing_mirror(Mode::Steering);
+}
+
+#[test]
+fn why_says_that_a_follower_that_lost_its_row_gets_no_replies() {
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    let mac = GATEWAY_MAC.to_string();
+    for gateway in ["172.18.0.1", "fd00:18::1"] {
+        rig.ping(Network::DEFAULT, gateway.parse().unwrap());
+        rig.lab
+            .insert_mac_binding(Network(2), gateway, &mac, now_ms())
+            .unwrap();
+        for flags in [&[][..], &["--passive"]] {
+            let output = rig.run(&[&["why", "tenant-1", gateway], flags].concat());
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(text.contains("and gets no replies"), "{text}");
+            assert_eq!(output.status.code(), Some(EXIT_FAULT), "{text}");
+        }
+        assert!(rig.run(&["why", "tenant-2", gateway]).status.success());
+    }
 }

@@ -88,13 +88,7 @@ impl Evidence<'_> {
         let ip = self.neighbor;
         let router = &self.router;
         let Some((mac, static_row)) = self.bound_mac() else {
-            let source_clause = self.before[SOURCE]
-                .map(|mac| format!("; the source has {mac}"))
-                .unwrap_or_default();
-            return Part::Binding.ok(format!(
-                "{router} had no MAC for {ip}, and will resolve it when a pod sends \
-                 traffic{source_clause}"
-            ));
+            return self.check_missing_binding();
         };
         let shared_lookup_mac = self.shared;
         let (table, mac_after_probe) = match (static_row, shared_lookup_mac) {
@@ -153,6 +147,43 @@ impl Evidence<'_> {
             format!("{router} sends to {mac} ({table}), but {ip} is at {actual_mac}"),
             advice,
         )
+    }
+
+    /// Checks whether a router without a MAC for the neighbour can get one.
+    fn check_missing_binding(&self) -> Check {
+        let ip = self.neighbor;
+        let router = &self.router;
+        let source = &self.group.source.name;
+        let is_theirs = self.reply.steering == Steering::Theirs;
+        let needs_copy =
+            (is_theirs || self.is_standing_down) && !self.reply.router && router != source;
+        let source_mac = self.before[SOURCE];
+        if let Some(mac) = source_mac
+            && needs_copy
+            && is_theirs
+            && self.reply.source
+            && self.after[ROUTER].is_none()
+        {
+            return Part::Binding.failed(
+                format!(
+                    "{router} has no MAC for {ip}, and gets no replies: another program steers \
+                     them to {source}, and has not mirrored that router's {mac}"
+                ),
+                "check that ovnkube-node runs on this node, and read its log; it copies the row \
+                 again when OVN refreshes or recreates the source's",
+            );
+        }
+        let outlook = if needs_copy {
+            "depends on a copy from the program that steers this bridge"
+        } else {
+            "will resolve it when a pod sends traffic"
+        };
+        let source_clause = source_mac
+            .map(|mac| format!("; the source has {mac}"))
+            .unwrap_or_default();
+        Part::Binding.ok(format!(
+            "{router} had no MAC for {ip}, and {outlook}{source_clause}"
+        ))
     }
 
     /// Returns advice for a stale learnt row. `is_corrected` means that the probe has updated it.

@@ -134,7 +134,7 @@ fn follower_without_binding_needs_reply_path() {
         (Steering::Ours, Agent::Absent, Outcome::Ok),
         (Steering::Incomplete, Agent::Steering, Outcome::Unknown),
         (Steering::Incomplete, Agent::Absent, Outcome::Wrong),
-        (Steering::Theirs, Agent::Observing, Outcome::Unknown),
+        (Steering::Theirs, Agent::Observing, Outcome::Wrong),
         (Steering::None, Agent::Observing, Outcome::Wrong),
     ] {
         let checks = run_checks(|evidence| {
@@ -142,6 +142,29 @@ fn follower_without_binding_needs_reply_path() {
             evidence.agent = agent;
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
+    }
+}
+
+#[test]
+fn follower_beside_another_steering_program_is_never_promised_a_reply() {
+    const MAC: Option<Mac> = Some(CURRENT_MAC);
+    for (before, after, expected, text) in [
+        ([None, MAC], [None, MAC], Outcome::Wrong, "gets no replies"),
+        (
+            [None, None],
+            [None, MAC],
+            Outcome::Unknown,
+            "depends on a copy",
+        ),
+        ([None, None], [MAC, MAC], Outcome::Ok, "depends on a copy"),
+        ([None, MAC], [MAC, MAC], Outcome::Ok, "depends on a copy"),
+    ] {
+        let checks = run_checks(|evidence| {
+            evidence.reply.steering = Steering::Theirs;
+            (evidence.before, evidence.after) = (before, after);
+        });
+        assert_eq!(verdict(&checks), expected, "{checks:?}");
+        assert!(checks[1].found.contains(text), "{checks:?}");
     }
 }
 
