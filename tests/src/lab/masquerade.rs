@@ -94,19 +94,31 @@ impl Lab {
         &self,
         networks: impl Iterator<Item = Network>,
     ) -> Result<()> {
+        self.configure_masquerade_on(BRIDGE, networks)
+    }
+
+    /// Does the same on `interface`, as ovnkube-node does with an accelerated gateway interface.
+    ///
+    /// # Errors
+    /// If the interface does not exist.
+    pub fn configure_masquerade_on(
+        &self,
+        interface: &str,
+        networks: impl Iterator<Item = Network>,
+    ) -> Result<()> {
         if !self.state.masquerade {
             return Ok(());
         }
         let [ipv4_subnet, ipv6_subnet] = &SUBNETS;
         let address = ipv4_subnet.host.ip;
-        let mut lines = format!("addr replace {address}/17 dev {BRIDGE}\n");
+        let mut lines = format!("addr replace {address}/17 dev {interface}\n");
         if self.state.ipv6 {
             // Mark the address as deprecated so that the host does not select it as a source
             // address.
             let address = ipv6_subnet.host.ip;
             let _ = writeln!(
                 lines,
-                "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
+                "addr replace {address}/112 dev {interface} nodad preferred_lft 0"
             );
         }
 
@@ -119,7 +131,7 @@ impl Lab {
         for (ip, mac) in fixed_entries.chain(router_entries) {
             let _ = writeln!(
                 lines,
-                "neigh replace {ip} lladdr {mac} dev {BRIDGE} nud permanent"
+                "neigh replace {ip} lladdr {mac} dev {interface} nud permanent"
             );
         }
         self.node.ip(&lines)

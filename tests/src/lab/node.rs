@@ -178,8 +178,11 @@ impl Lab {
         self.configure_bridge_interface()
     }
 
-    /// Assigns the node's addresses to the bridge's local interface. Idempotent.
-    pub(super) fn configure_bridge_interface(&self) -> Result<()> {
+    /// Gives the bridge's local interface its addresses and permanent neighbours. Idempotent.
+    ///
+    /// # Errors
+    /// If the interface does not exist.
+    pub fn configure_bridge_interface(&self) -> Result<()> {
         self.node
             .sysctl(&format!("net/ipv4/conf/{BRIDGE}/arp_ignore"), "0")?;
         self.node

@@ -72,6 +72,8 @@ impl Node {
              addr add {NODE_IPV6}/64 dev {port}-host nodad\n"
         );
         lab.node_netns().ip(&commands).unwrap();
+        lab.configure_masquerade_on(&format!("{port}-host"), lab.networks())
+            .unwrap();
         lab.add_static_fdb_entry_to(port).unwrap();
         let flows = lab
             .manager_flows()
@@ -286,5 +288,34 @@ fn accelerated_interface_in_a_vlan_is_steered_without_findings() {
         // Without an agent, the host cannot resolve IPv6 here: ovnkube-node floods NAs with their tag.
         let entry = rig.lab.static_fdb_entry().unwrap();
         assert_eq!(entry, Some(node.number(SECOND)));
+    }
+}
+
+#[test]
+fn host_behind_a_vf_is_judged_by_that_interface_and_not_by_the_bridges() {
+    let node = Node::start("full");
+    let netns = node.rig.lab.node_netns();
+    netns.ip(&format!("link set {BRIDGE} down\n")).unwrap();
+    let _agent = node.agent(&[]);
+    node.wait_until_healthy(SECOND);
+    let sysfs = node.rig.lab.sysfs().display().to_string();
+    let doctor = node.rig.run(&["doctor", "--sysfs", &sysfs]);
+    assert!(doctor.status.success(), "{doctor:?}");
+
+    let vf = format!("{SECOND}-host");
+    for (command, text) in [
+        (
+            format!("neigh del fd69::4 dev {vf}\n"),
+            format!("entry on {vf} for fd69::4"),
+        ),
+        (
+            format!("link set {vf} down\n"),
+            format!("interface {vf} is down"),
+        ),
+    ] {
+        netns.ip(&command).unwrap();
+        node.rig.wait_until_status(&text, |status| {
+            status["problems"].to_string().contains(&text)
+        });
     }
 }

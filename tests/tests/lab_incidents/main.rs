@@ -4,6 +4,7 @@
 mod alerts;
 mod faults;
 mod healthy;
+mod host;
 mod identity;
 mod incidents;
 mod node_checks;

@@ -51,6 +51,8 @@ fn mac_mismatch_is_reported_and_steering_continues() {
     assert!(reports_mismatch(&["audit"], EXIT_FINDINGS));
 
     set_bridge_mac(&BRIDGE_MAC.to_string());
+    // Each change of the MAC has removed the host's permanent neighbours.
+    rig.lab.configure_bridge_interface().unwrap();
     rig.wait_until_status("the mismatch to clear", |status| {
         status["groups"][0]["mac_trouble"].is_null()
     });

@@ -192,6 +192,12 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         EXIT_UNKNOWN,
         &["gateway mode local", "172.18.0.1 answers from"],
     );
+    expect_why(
+        &rig,
+        "shop 198.51.100.1",
+        EXIT_UNKNOWN,
+        &["gateway mode local", "the node has no default gateway"],
+    );
     expect_unreachable(&rig, Network(1), "172.18.0.1");
     expect_why(
         &rig,
@@ -208,4 +214,27 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         EXIT_FAULT,
         &["with the masquerade address 169.254.0.13"],
     );
+}
+
+#[test]
+fn why_names_a_route_that_only_the_host_has() {
+    let rig = start_node();
+    let ip = |arguments: &str| run_with_args(rig.lab.node_netns().command("ip"), arguments);
+    for (subnet, address, gateway, second_router) in [
+        ("192.0.2.0/24", "192.0.2.1", "172.18.0.1", "172.18.0.9"),
+        ("2001:db8::/64", "2001:db8::1", "fd00:18::1", "fd00:18::9"),
+    ] {
+        let question = format!("tenant-1 {address}");
+        let other_hop =
+            format!("another next hop, {second_router} on br-ex, and pods do not follow");
+        ip(&format!("route add default via {second_router}"));
+        expect_why(&rig, &question, EXIT_OK, &[&other_hop]);
+        ip(&format!("route replace default via {gateway}"));
+        ip(&format!("route add {subnet} via {second_router}"));
+        expect_why(&rig, &question, EXIT_UNKNOWN, &[&other_hop]);
+        ip(&format!("route replace {subnet} dev br-ex"));
+        expect_why(&rig, &question, EXIT_UNKNOWN, &["directly on br-ex"]);
+        ip(&format!("route replace {subnet} via {gateway}"));
+        expect_why(&rig, &question, EXIT_OK, &["nothing is wrong"]);
+    }
 }

@@ -1,5 +1,5 @@
-//! A minimal netlink client covering XDP state, tc filters, ethtool features, interfaces and
-//! neighbours.
+//! A minimal netlink client covering XDP state, tc filters, ethtool features, interfaces,
+//! neighbours and routes.
 //!
 //! See RFC 3549 and the kernel's `Documentation/userspace-api/netlink` for the wire format.
 
@@ -13,6 +13,7 @@ pub mod neighbour_tables;
 mod neighbour_watch;
 #[cfg(test)]
 mod proptests;
+mod route;
 mod socket;
 mod watch;
 
@@ -28,4 +29,6 @@ pub use neighbour::neighbours;
 pub use neighbour::{all_neighbours, replace_neighbour};
 #[doc(hidden)]
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
+#[doc(hidden)]
+pub use route::{KernelRoute, route_to};
 pub use watch::{LinkWatch, LinkWatchEnded};

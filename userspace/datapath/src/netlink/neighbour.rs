@@ -62,10 +62,7 @@ pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
 /// # Errors
 /// If there is no such interface or entry, or the process lacks the capability `NET_ADMIN`.
 pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Result<()> {
-    let (family, address) = match address {
-        IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
-        IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
-    };
+    let (family, address) = encode_address(address);
     let index = if_nametoindex(interface)?.to_ne_bytes();
     // The header is `struct ndmsg`: padded family, interface index, state, flags and type.
     let request = Request::new(NEW_NEIGHBOUR)
@@ -105,11 +102,22 @@ pub(super) fn parse_entry(
     }
     let is_wanted = read_u16(body.get(STATE_OFFSET..)?)? & states != 0;
     let attributes = body.get(HEADER_LEN..)?;
-    let address = attribute(attributes, DESTINATION)?;
-    let address = match *address {
-        [a, b, c, d] => IpAddr::from([a, b, c, d]),
-        _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
-    };
+    let address = read_address(attribute(attributes, DESTINATION)?)?;
     let mac = attribute(attributes, LINK_ADDRESS).and_then(|bytes| bytes.try_into().ok());
     Some((address, mac.filter(|_| is_wanted).map(Mac)))
+}
+
+/// Returns an address's family and bytes.
+pub(super) fn encode_address(address: IpAddr) -> (u8, Vec<u8>) {
+    match address {
+        IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
+        IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
+    }
+}
+
+pub(super) fn read_address(bytes: &[u8]) -> Option<IpAddr> {
+    match *bytes {
+        [a, b, c, d] => Some(IpAddr::from([a, b, c, d])),
+        _ => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+    }
 }

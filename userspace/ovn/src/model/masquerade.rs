@@ -12,8 +12,20 @@ use crate::model::prefix::Prefix;
 /// omitted because `fd69::/112` covers it.
 const DEFAULTS: [&str; 3] = ["169.254.0.0/17", "169.254.169.0/29", "fd69::/112"];
 
-/// The dummy next hop's offset from a subnet's configured address.
-const DUMMY_HOP_OFFSET: u8 = 4;
+/// The offset of the address by which the host knows the default network's router.
+pub(crate) const ROUTER_OFFSET: u8 = 1;
+/// The offset of the host's address.
+pub(crate) const HOST_OFFSET: u8 = 2;
+/// The offset of the dummy next hop.
+pub(crate) const DUMMY_HOP_OFFSET: u8 = 4;
+
+/// Returns the address at `offset` from a subnet's configured address.
+pub(crate) fn address_at(subnet: Prefix, offset: u8) -> Option<IpAddr> {
+    Some(match subnet.address {
+        IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(offset.into())?.into()),
+        IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(offset.into())?.into()),
+    })
+}
 
 /// The set of masquerade addresses, covering both configured and default subnets.
 ///
@@ -57,11 +69,7 @@ impl Masquerade {
     pub fn subnet_from_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
         let subnet: Prefix = prefix.parse().ok()?;
         let next_hop: IpAddr = next_hop.parse().ok()?;
-        let dummy_next_hop = match subnet.address {
-            IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(DUMMY_HOP_OFFSET.into())?.into()),
-            IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(DUMMY_HOP_OFFSET.into())?.into()),
-        };
-        if next_hop == dummy_next_hop && subnet.length > 0 {
+        if next_hop == address_at(subnet, DUMMY_HOP_OFFSET)? && subnet.length > 0 {
             Some(subnet)
         } else {
             None

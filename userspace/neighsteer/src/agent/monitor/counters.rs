@@ -149,15 +149,23 @@ fn read_netlink(host: &Host, bridge: &str, interfaces: &Interfaces) -> NetlinkRe
     let own = host
         .interface_with(&interfaces.addresses_off_bridge)
         .unwrap_or(bridge);
-    let kernel_neighbours = netlink::neighbours(own).unwrap_or_else(|error| {
-        tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
-        BTreeMap::new()
-    });
     let ports = interfaces.uplink.iter().chain(&interfaces.other_ports);
+    let mut host_interfaces = host.other_interfaces(own, ports);
+    let kernel_neighbours = match netlink::neighbours(own) {
+        Ok(entries) => {
+            let addresses = entries.keys().copied().collect();
+            host_interfaces.links.neighbours = [(own.to_owned(), addresses)].into();
+            entries
+        }
+        Err(error) => {
+            tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
+            BTreeMap::new()
+        }
+    };
     NetlinkReading {
         kernel_neighbours,
         host_addresses: host.addresses(own),
-        host_interfaces: host.other_interfaces(own, ports),
+        host_interfaces,
         links: read_links(&interfaces.links).unwrap_or_default(),
     }
 }

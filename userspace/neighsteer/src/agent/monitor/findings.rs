@@ -58,6 +58,11 @@ impl NeighbourMonitor {
                 bridge_reading.requests = None;
             }
 
+            // Until ovnkube-node has set the host's interface up, nothing is missing from it.
+            if !self.node_checks.synced_bridges.contains(&name) {
+                bridge_reading.host_interfaces.links.neighbours.clear();
+            }
+
             let mac_bindings = bindings(group, agent, self.southbound.as_ref());
             let failed_reads = &mut self.node_checks.unchecked;
             let bindings_error = if mac_bindings.is_none() {

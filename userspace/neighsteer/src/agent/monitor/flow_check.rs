@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::Load;
 use neighsteer_ovn::node_checks::{
-    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, load as bridge_load,
-    port_faults,
+    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, has_manager_synced,
+    load as bridge_load, port_faults,
 };
 use tokio::task::JoinSet;
 
@@ -42,6 +42,8 @@ pub(super) struct OptionalWork {
 pub(super) struct FlowResults {
     pub(super) traces: BTreeMap<Arc<str>, Traces>,
     pub(super) faults: Vec<Fault>,
+    /// The bridges that have ovnkube-node's full flows.
+    pub(super) synced_bridges: Vec<Arc<str>>,
     /// The error for each bridge that could not be checked.
     pub(super) errors: BTreeMap<Arc<str>, String>,
     pub(super) resubmits: BTreeMap<Arc<str>, Resubmits>,
@@ -72,7 +74,12 @@ pub(super) async fn check_flows(
         let result = check_bridge(switch, &mut subject, &mut traces, optional_work, costs).await;
         let bridge = &subject.group.bridge;
         match result {
-            Ok(faults) => results.faults.extend(faults),
+            Ok((faults, is_synced)) => {
+                results.faults.extend(faults);
+                if is_synced {
+                    results.synced_bridges.push(Arc::clone(bridge));
+                }
+            }
             Err(error) => {
                 let error = format_error_chain(&*error);
                 tracing::debug!(%bridge, %error, "cannot check the flows");
@@ -92,13 +99,14 @@ pub(super) async fn check_flows(
     results
 }
 
+/// Returns the bridge's faults, and whether it has ovnkube-node's full flows.
 async fn check_bridge(
     switch: &Switch,
     subject: &mut Subject,
     traces: &mut Traces,
     optional_work: OptionalWork,
     costs: &mut Costs,
-) -> anyhow::Result<Vec<Fault>> {
+) -> anyhow::Result<(Vec<Fault>, bool)> {
     let group = &subject.group;
     let bridge = &subject.group.bridge;
     let (blocked, ports, foreign, flows) = tokio::join!(
@@ -154,7 +162,7 @@ async fn check_bridge(
         harmful_flags = FollowerNoFlood::find(group, &all_flows, &ports);
     }
     traces.add_faults(subject, harmful_flags.as_ref(), &mut faults);
-    Ok(faults)
+    Ok((faults, has_manager_synced(group, &flows)))
 }
 
 /// Dumps the flows for all matches concurrently, so that ovs-vswitchd can serve them in the same

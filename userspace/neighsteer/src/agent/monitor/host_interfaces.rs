@@ -11,7 +11,7 @@ use nix::{
 
 use crate::{
     datapath::netlink,
-    diagnosis::incidents::{ArpResponder, HostInterfaces},
+    diagnosis::incidents::{ArpResponder, HostInterfaces, HostLinks},
     ids::Mac,
     topology::Prefix,
 };
@@ -22,6 +22,7 @@ struct Interface {
     networks: Vec<Prefix>,
     /// Whether the interface has a carrier, and uses ARP.
     has_arp: bool,
+    is_down: bool,
 }
 
 /// A snapshot of the interfaces in this network namespace.
@@ -44,6 +45,7 @@ impl Host {
             let interface = interfaces.entry(name.into()).or_default();
             if let Some(link) = address.as_link_addr() {
                 interface.mac = link.addr().map(Mac).filter(|mac| mac.0 != [0; 6]);
+                interface.is_down = !entry.flags.contains(InterfaceFlags::IFF_UP);
                 interface.has_arp = entry.flags.contains(InterfaceFlags::IFF_RUNNING)
                     && !entry.flags.contains(InterfaceFlags::IFF_NOARP);
             } else if let Some(address) = to_ip_address(&address) {
@@ -82,12 +84,12 @@ impl Host {
         bridge: &str,
         ports: impl Iterator<Item = &'a Arc<str>>,
     ) -> HostInterfaces {
-        let mut host = HostInterfaces::default();
         let ports: Vec<_> = ports.collect();
-        for name in ports.iter().map(|name| &***name).chain([bridge]) {
-            host.on_bridge_and_ports
-                .insert(name.to_owned(), self.addresses(name));
-        }
+        let names = ports.iter().map(|name| &***name).chain([bridge]);
+        let mut host = HostInterfaces {
+            links: self.links_with_addresses_of(names),
+            ..HostInterfaces::default()
+        };
         let shares_subnet = |other: &Prefix| {
             other.address.is_ipv4() && self.networks(bridge).any(|own| own.contains(other.address))
         };
@@ -136,11 +138,20 @@ impl Host {
         host
     }
 
-    pub(super) fn into_addresses(self) -> BTreeMap<String, Vec<IpAddr>> {
-        self.interfaces
-            .keys()
-            .map(|name| (name.to_string(), self.addresses(name)))
-            .collect()
+    /// The state of all interfaces, without their neighbours.
+    pub(super) fn links(&self) -> HostLinks {
+        self.links_with_addresses_of(self.interfaces.keys().map(|name| &**name))
+    }
+
+    fn links_with_addresses_of<'a>(&self, names: impl Iterator<Item = &'a str>) -> HostLinks {
+        let down = self.interfaces.iter().filter(|(_, link)| link.is_down);
+        HostLinks {
+            addresses: names
+                .map(|name| (name.to_owned(), self.addresses(name)))
+                .collect(),
+            down: down.map(|(name, _)| name.to_string()).collect(),
+            ..HostLinks::default()
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use nix::{net::if_::if_indextoname, sys::socket::AddressFamily};
 
 use super::host_interfaces::Host;
 use crate::{
-    datapath::netlink::neighbour_tables,
-    diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
+    datapath::netlink::{neighbour_tables, neighbours},
+    diagnosis::incidents::{BusiestInterface, HostEntries, HostLinks, KernelTable, KernelTableUse},
     topology::BridgeGroup,
 };
 
@@ -129,9 +129,19 @@ impl Overflows {
     }
 }
 
-/// The host's addresses by interface.
-pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
-    Host::read().into_addresses()
+/// The state of the host's interfaces, with its masquerade neighbours on the bridges of `groups`.
+pub(crate) fn host_links<'a>(groups: impl IntoIterator<Item = &'a BridgeGroup>) -> HostLinks {
+    let mut links = Host::read().links();
+    for group in groups {
+        if let Some(interface) = links.host_interface(group).map(str::to_owned)
+            && let Ok(entries) = neighbours(&interface)
+        {
+            let is_masquerade = |ip: &IpAddr| group.on_link.is_masquerade(*ip);
+            let neighbours = links.neighbours.entry(interface).or_default();
+            neighbours.extend(entries.into_keys().filter(is_masquerade));
+        }
+    }
+    links
 }
 
 /// Parses the column `header` of a file in `/proc/net/stat`, which has one hex value for each CPU.

@@ -7,7 +7,11 @@
 //! again for every sample frame. That uses the budget's *reserve*, the CPU time that is set aside
 //! for unscheduled work.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use neighsteer_ovn::node_checks::{
     Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
@@ -89,6 +93,8 @@ pub(crate) struct NodeChecks {
     /// change.
     untraced_bridges: BTreeMap<Arc<str>, Millis>,
     ports: KnownPorts,
+    /// The bridges on which the last check found ovnkube-node's full flows.
+    pub(super) synced_bridges: BTreeSet<Arc<str>>,
     pub(super) history: FaultHistory,
     /// The inputs that could not be read, by bridge.
     pub(super) unchecked: Unchecked,
@@ -122,6 +128,7 @@ impl NodeChecks {
             traces: BTreeMap::new(),
             untraced_bridges: BTreeMap::new(),
             ports: KnownPorts::default(),
+            synced_bridges: BTreeSet::new(),
             history: FaultHistory::default(),
             unchecked: Unchecked::default(),
             resubmits: BTreeMap::new(),
@@ -228,6 +235,9 @@ impl NodeChecks {
             self.next_flow_check_at = finished_at.after(CHECK_INTERVAL_MS);
         }
 
+        self.synced_bridges
+            .retain(|bridge| results.errors.contains_key(bridge));
+        self.synced_bridges.extend(results.synced_bridges);
         self.traces = results.traces;
         self.resubmits = results.resubmits;
         self.needs.loads = results.loads;

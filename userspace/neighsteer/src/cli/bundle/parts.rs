@@ -5,7 +5,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     io,
-    net::IpAddr,
     sync::Arc,
 };
 
@@ -15,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::redact::without_secrets;
 use crate::{
     agent::{NodeMode, api::socket::Command},
+    diagnosis::incidents::HostLinks,
     ids::OfPort,
     openflow::{InstalledFlow, PortDescription},
     ovsdb::{Change, Datum, Row, Uuid},
@@ -91,14 +91,14 @@ pub(super) fn file_name(name: &str) -> String {
     encoded
 }
 
-/// A bundle's `host.json`: the node's mode, addresses, interfaces without carrier and, on a DPU,
+/// A bundle's `host.json`: the node's mode, the state of its interfaces and, on a DPU,
 /// representors.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Host {
     pub(crate) mode: NodeMode,
-    /// The host's IP addresses, by interface.
-    pub(crate) addresses: BTreeMap<String, Vec<IpAddr>>,
+    #[serde(flatten)]
+    pub(crate) links: HostLinks,
     pub(crate) without_carrier: BTreeSet<String>,
     /// The values of `--host-representor`.
     pub(crate) representors: Vec<String>,

@@ -1,7 +1,7 @@
 //! Lets commands read from either the live node or a recorded bundle through a single interface.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -30,6 +30,7 @@ use crate::{
         bundle::{Bundle, parts},
         output::{print::Output, terminal::print_to_stderr},
     },
+    diagnosis::incidents::HostLinks,
     gateway::Northbound,
     mirror::{BindingRow, GroupMembers},
     openflow::{
@@ -253,7 +254,7 @@ impl Source {
 
     /// The host's addresses on the group's network.
     pub(crate) fn host_addresses(&self, group: &BridgeGroup) -> anyhow::Result<Vec<IpAddr>> {
-        let mut addresses = self.addresses_by_interface()?;
+        let mut addresses = self.host_links(group)?.addresses;
         let on_bridge = addresses.remove(&*group.bridge);
         let wanted = group.addresses_off_bridge();
         let off_bridge = addresses
@@ -262,11 +263,11 @@ impl Source {
         Ok(off_bridge.or(on_bridge).unwrap_or_default())
     }
 
-    /// The host's addresses on each interface.
-    pub(crate) fn addresses_by_interface(&self) -> anyhow::Result<BTreeMap<String, Vec<IpAddr>>> {
+    /// The state of the host's interfaces, with its neighbours on the group's network.
+    pub(crate) fn host_links(&self, group: &BridgeGroup) -> anyhow::Result<HostLinks> {
         Ok(match self {
-            Self::Live { .. } => kernel::addresses(),
-            Self::Recorded { bundle, .. } => bundle.host()?.addresses,
+            Self::Live { .. } => kernel::host_links([group]),
+            Self::Recorded { bundle, .. } => bundle.host()?.links,
         })
     }
 

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{InterfaceSenders, SenderCounts, VlanAddress};
+use super::{HostLinks, InterfaceSenders, SenderCounts, VlanAddress};
 use crate::{ids::Mac, model::topology::BridgeGroup};
 
 /// The host's interfaces, excluding the bridge itself.
@@ -17,8 +17,8 @@ pub struct HostInterfaces {
     pub macs: BTreeMap<Mac, Arc<str>>,
     /// The addresses of these interfaces.
     pub addresses: BTreeSet<IpAddr>,
-    /// The addresses of the bridge, and of each of its ports that has an eBPF program.
-    pub on_bridge_and_ports: BTreeMap<String, Vec<IpAddr>>,
+    /// The state of the bridge's interface, and of its ports.
+    pub links: HostLinks,
     /// The `(parent, VLAN ID)` of each VLAN interface on a bridge port or behind the uplink.
     pub vlans: BTreeSet<(Arc<str>, u16)>,
     /// The interfaces in the node's subnet that answer ARP requests for the node's address.
@@ -35,28 +35,6 @@ pub struct ArpResponder {
     pub mac: Mac,
     /// The hosts that the interface has exchanged ARP with.
     pub neighbours: BTreeSet<IpAddr>,
-}
-
-/// Returns the fault and its remedy if the node's address is on the uplink instead of the bridge.
-/// `addresses` has the host's addresses by interface.
-#[must_use]
-pub fn address_on_uplink(
-    group: &BridgeGroup,
-    addresses: &BTreeMap<String, Vec<IpAddr>>,
-) -> Option<(String, String)> {
-    let bridge = &group.bridge;
-    let has =
-        |interface: &str, ip: &IpAddr| addresses.get(interface).is_some_and(|own| own.contains(ip));
-    let mut missing = group.node_addresses.iter().filter(|ip| !has(bridge, ip));
-    let (ip, uplink) =
-        missing.find_map(|ip| Some((ip, group.uplink_interfaces().find(|name| has(name, ip))?)))?;
-    Some((
-        format!("the node's address {ip} is on the uplink {uplink} instead of {bridge}"),
-        format!(
-            "move the address and its routes to {bridge}, and keep NetworkManager or the DHCP \
-             client from configuring {uplink}"
-        ),
-    ))
 }
 
 impl HostInterfaces {

@@ -15,6 +15,7 @@ mod dispute;
 mod fdb_history;
 mod frame_counts;
 mod host_interfaces;
+mod host_links;
 mod ip_traffic;
 mod neighbor_table;
 mod neighbour;
@@ -40,7 +41,8 @@ pub use self::{
     claim::Claim,
     fdb_history::{FdbHistory, FdbSnapshot},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
-    host_interfaces::{ArpResponder, HostInterfaces, HostTraffic, address_on_uplink},
+    host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
+    host_links::{HostFault, HostLinks},
     ip_traffic::IpTraffic,
     neighbor_table::{FrameRate, NeighborTable},
     neighbour::Neighbour,

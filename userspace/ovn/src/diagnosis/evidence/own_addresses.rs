@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
-    Claim, HostInterfaces, NeighborTable, Neighbour, address_on_uplink,
+    Claim, HostInterfaces, NeighborTable, Neighbour,
     claim::RECENT_MS,
     node_objects::{NodeObjects, disagreements},
 };
@@ -47,7 +47,7 @@ pub struct OwnAddresses {
     pub foreign_sources: Vec<ForeignSource>,
     pub(crate) node_objects: NodeObjects,
     /// When the host, a follower or the Node object started to disagree with the source router
-    /// about the MAC or addresses.
+    /// about the MAC or addresses, or the host's interface got a fault.
     pub(crate) disagreed_since: Option<Millis>,
 }
 
@@ -75,8 +75,10 @@ impl OwnAddresses {
         self.node_objects = nodes
             .map(|(inventory, name)| NodeObjects::new(inventory, name, group))
             .unwrap_or_default();
+        let links = &self.interfaces.links;
         let disagrees = !disagreements(group, gateway, &self.node_objects).is_empty()
-            || address_on_uplink(group, &self.interfaces.on_bridge_and_ports).is_some();
+            || links.interface_fault(group).is_some()
+            || links.lost_setup(group).is_some();
         if disagrees {
             self.disagreed_since.get_or_insert(now);
         } else {

@@ -50,7 +50,7 @@ pub enum Cause {
     /// Several hosts claim one address.
     AddressDisputed,
     /// Routers, the host or a Node object have an old MAC for a neighbour, or disagree on this
-    /// node's MAC or addresses.
+    /// node's MAC or addresses. Or the host's interface is down, or has lost a permanent neighbour.
     OldMac,
     /// This node sends requests for a neighbour that does not answer.
     NoAnswer,

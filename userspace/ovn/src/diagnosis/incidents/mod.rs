@@ -58,8 +58,8 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use super::evidence::{
-    ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostInterfaces, HostTraffic,
-    IpTraffic, ProbeReplies, address_on_uplink,
+    ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostFault, HostInterfaces,
+    HostLinks, HostTraffic, IpTraffic, ProbeReplies,
 };
 pub use super::evidence::{
     Attempts, BindingTable, Bindings, Claim, FdbHistory, FdbKey, FdbSnapshot, InterfaceSenders,

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Claim, address_on_uplink, disagreements},
+    diagnosis::evidence::{Claim, disagreements},
     ids::Mac,
     model::{constants::BINDING_AGE_MS, gateway::Role},
 };
@@ -28,7 +28,7 @@ struct Clones {
 impl Inspection<'_> {
     /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
     /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
-    /// MAC or addresses.
+    /// MAC or addresses, or the host's interface has a fault.
     pub(super) fn check_node_mac_and_addresses(&self, findings: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group
@@ -152,18 +152,20 @@ impl Inspection<'_> {
             return None;
         }
 
-        let addresses = &self.own_addresses().interfaces.on_bridge_and_ports;
-        if let Some((what, advice)) = address_on_uplink(group, addresses) {
+        let links = &self.own_addresses().interfaces.links;
+        let differences = disagreements(group, self.gateway, &self.own_addresses().node_objects);
+        // A new MAC or address also takes the former setup away, and is the cause then.
+        let lost_setup = links.lost_setup(group).filter(|_| differences.is_empty());
+        if let Some(fault) = links.interface_fault(group).or(lost_setup) {
             let diagnosis = Diagnosis {
-                what,
-                effect: "the host sends past the bridge, and may not get the answers".to_owned(),
-                advice,
+                what: fault.what,
+                effect: fault.effect.to_owned(),
+                advice: fault.advice,
                 ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
             };
             return Some(diagnosis.with_figures(Figures::new(1_u64, "differences")));
         }
 
-        let differences = disagreements(group, self.gateway, &self.own_addresses().node_objects);
         let mac = group.bridge_mac;
         let first = differences.first()?;
         let descriptions: Vec<_> = differences

@@ -32,7 +32,7 @@ pub use self::{
     meters::Meters,
     mirroring::not_mirrored,
     node_requests::{node_request_cost, node_requests},
-    ports::{KnownPorts, common_matches, follower_matches, port_faults},
+    ports::{KnownPorts, common_matches, follower_matches, has_manager_synced, port_faults},
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,

@@ -36,7 +36,8 @@ const RESTART_ADVICE: &str =
 pub(super) const FOLLOWERS_PER_ROUND: usize = 8;
 /// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP
 /// family, and one for all other frames.
-const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
+const EGRESS_PRIORITIES: [u16; 2] = [IP_EGRESS_PRIORITY, 10];
+const IP_EGRESS_PRIORITY: u16 = 100;
 
 /// Returns match filters for the batch of followers selected by `round`. Flows are dumped in
 /// batches because a bridge has dozens per network.
@@ -75,6 +76,17 @@ pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
     ];
     let routers = group.routers().take(ALWAYS_TRACED_ROUTERS);
     routers.map(in_port_match).chain(by_mac).collect()
+}
+
+/// Returns `true` once ovnkube-node has written its full flows, which it does after it has set up
+/// the host's interface. Before that, it has only a few flows of lower priority.
+#[must_use]
+pub fn has_manager_synced(group: &BridgeGroup, installed: &[InstalledFlow]) -> bool {
+    installed.iter().any(|InstalledFlow { flow, .. }| {
+        flow.cookie == MANAGER_COOKIE
+            && flow.priority == IP_EGRESS_PRIORITY
+            && flow.matches.in_port == Some(group.source.ofport.into())
+    })
 }
 
 /// Compares the port numbers in ovnkube-node's flows with the bridge's ports.

@@ -7,6 +7,7 @@
 mod check;
 mod examination;
 mod forwarding;
+mod host_route;
 mod neighbor;
 mod next_hops;
 mod open_incidents;
@@ -23,6 +24,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
+    host_route::HostRoute,
     neighbor::check_answers,
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},

@@ -1,7 +1,7 @@
 //! The first step of `why`: works out whether a pod's packet leaves through the bridge and, if so,
 //! which neighbours it is sent to.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use super::{Check, Part, comma_separated, next_hops};
 use crate::model::{
@@ -10,6 +10,9 @@ use crate::model::{
     prefix::Prefix,
     topology::{BridgeGroup, GatewayRouter},
 };
+
+const DEFAULT_ROUTE_ADVICE: &str = "give the host a default route on the bridge, or set \
+    ovnkube-node's --gateway-nexthop, and then restart ovnkube-node";
 
 /// The result of the route check for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +67,12 @@ pub fn check_route(
     // Follow OVN's routes and policies, collecting the next hops that it skips.
     let mut unused_hops = Vec::new();
     let path = northbound.follow(router, pod, address, &mut unused_hops);
+    let is_dummy = |hop: &IpAddr| group.on_link.is_dummy_next_hop(*hop);
+    let lacks_default_gateway = || {
+        let source = &group.source;
+        group.own_address(address).is_some()
+            && northbound.path(source, &[], address) == Path::NoRoute(Arc::clone(&source.name))
+    };
     let mut check = match (role, path) {
         (Role::Node, _) if router.network.is_none() => {
             Part::Route.ok(format!("{address} is this node's own address"))
@@ -94,6 +103,10 @@ pub fn check_route(
         (_, Path::Internal(subnet)) => no_neighbour(
             format!("in {subnet}, a pod subnet or internal subnet of this network"),
             trace_advice,
+        ),
+        (_, Path::NoRoute(router)) if lacks_default_gateway() => Part::Route.failed(
+            format!("the node has no default gateway, so {router} has no route to {address}"),
+            DEFAULT_ROUTE_ADVICE,
         ),
         (_, Path::NoRoute(router)) => Part::Route.failed(
             format!("{router} has no route to {address}"),
@@ -140,6 +153,14 @@ pub fn check_route(
                     route_lookup_command(router, pod, address)
                 ),
             )
+        }
+        (_, Path::External { next_hops, .. }) if next_hops.iter().all(is_dummy) => {
+            let found = format!(
+                "the node has no default gateway: {router_name} sends packets for {address} to \
+                 the dummy next hop {}, which no host has",
+                comma_separated(&next_hops)
+            );
+            Part::Route.failed(found, DEFAULT_ROUTE_ADVICE)
         }
         (_, Path::External { next_hops, source }) => {
             neighbors = next_hops;

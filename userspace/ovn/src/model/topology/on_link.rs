@@ -3,7 +3,11 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use crate::model::{prefix::Prefix, static_route::Route};
+use crate::model::{
+    masquerade::{DUMMY_HOP_OFFSET, address_at},
+    prefix::Prefix,
+    static_route::Route,
+};
 
 /// The addresses a gateway router can reach directly on its external network. This covers hosts in
 /// the port's subnets, IPv6 link-local addresses, and static route next hops even if they are
@@ -81,6 +85,12 @@ impl OnLink {
     #[must_use]
     pub fn is_masquerade(&self, ip: IpAddr) -> bool {
         self.masquerade.iter().any(|subnet| subnet.contains(ip))
+    }
+
+    /// Returns `true` if `ip` is the next hop of a masquerade subnet, which no host has.
+    pub(crate) fn is_dummy_next_hop(&self, ip: IpAddr) -> bool {
+        self.masquerade()
+            .any(|subnet| address_at(subnet, DUMMY_HOP_OFFSET) == Some(ip))
     }
 
     /// Returns `true` if routers would resolve `ip` with ARP or NDP. That applies to next hops,

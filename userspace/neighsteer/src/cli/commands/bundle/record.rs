@@ -56,7 +56,8 @@ pub(super) async fn record_node(
         let value = status.as_ref().ok()?.get(field)?;
         value.as_str().map(str::to_owned)
     };
-    let name = status_field("node").or_else(|| NodeName::from_args(parsed).explicit);
+    let name = status_field("node").filter(|name| !name.is_empty());
+    let name = name.or_else(|| NodeName::from_args(parsed).explicit);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
@@ -159,7 +160,7 @@ fn describe_host(connection: &Connection, model: &Model) -> Host {
     let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {
         mode: connection.host.mode,
-        addresses: kernel::addresses(),
+        links: kernel::host_links(&model.topology().groups),
         without_carrier: without_carrier(),
         representors: per_bridge.chain(default_representor).collect(),
         switch_ports: readings

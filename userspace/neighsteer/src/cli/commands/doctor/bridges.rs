@@ -1,6 +1,8 @@
 //! Checks each bridge shared by gateway routers for `doctor`: whether its ports are set up
 //! correctly, and whether the expected program is steering it.
 
+use neighsteer_ovn::node_checks::has_manager_synced;
+
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
@@ -14,7 +16,7 @@ use crate::{
     audit,
     cli::{client::node_checks::read_live_bridge_state, commands::plural::count},
     datapath::{Hook, load, netlink},
-    diagnosis::incidents::{BlindSpot, address_on_uplink},
+    diagnosis::incidents::BlindSpot,
     openflow::{Cookie, InstalledFlow, Switch},
     plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
@@ -107,6 +109,7 @@ pub(super) async fn check(
                 continue;
             }
         };
+        check_host(report, group, &flows);
         check_steering(report, &check, group, &flows, expected);
 
         // Gather the input of the node checks, including what the agent has observed.
@@ -176,9 +179,6 @@ fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if let Some((found, advice)) = group.describe_mac_mismatch() {
         report.error(check, found, advice);
     }
-    if let Some((found, advice)) = address_on_uplink(group, &kernel::addresses()) {
-        report.error(check, found, advice);
-    }
     if let Some(path) = &group.uplink_path {
         check_uplink_path(report, group, path);
     }
@@ -200,6 +200,17 @@ fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if !group.ipv4 && mode == NodeMode::Dpu {
         let found = "the bridge is not steered: its gateway has no IPv4 address, which a DPU needs";
         report.error(check, found, "give the node an IPv4 address on its network");
+    }
+}
+
+/// Checks the host's own connection to the bridge.
+fn check_host(report: &mut Report, group: &BridgeGroup, flows: &[InstalledFlow]) {
+    let links = kernel::host_links([group]);
+    let lost_setup = links.lost_setup(group);
+    let lost_setup = lost_setup.filter(|_| has_manager_synced(group, flows));
+    if let Some(fault) = links.interface_fault(group).or(lost_setup) {
+        let found = format!("{}; {}", fault.what, fault.effect);
+        report.error(format!("bridge {}", group.bridge), found, fault.advice);
     }
 }
 

@@ -7,6 +7,7 @@
 mod egress_ips;
 mod examiner;
 mod frames;
+mod host;
 mod host_entry;
 mod lock;
 mod node_checks;
@@ -45,7 +46,6 @@ use crate::{
         output::{Finding, print::Output},
         signals,
     },
-    diagnosis::incidents::address_on_uplink,
     diagnosis::why::{
         Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
         explain_dead_next_hop, verdict,
@@ -215,14 +215,9 @@ async fn examine(
         steps.push(Part::Route.note(note.to_owned()));
     }
 
-    let host_addresses = source.addresses_by_interface()?;
-    if let Some((found, advice)) = address_on_uplink(group, &host_addresses) {
-        steps.push(Part::Route.failed(found, advice));
-    }
-    if matches!(
-        northbound.path(router, sender.addresses, address),
-        Path::Service(_)
-    ) {
+    let path = northbound.path(router, sender.addresses, address);
+    steps.extend(host::checks(&examiner, &route, &path).await?);
+    if matches!(path, Path::Service(_)) {
         steps.extend(service::checks(&examiner).await?);
     } else {
         steps.extend(egress_ips::probe(&examiner, address).await?);

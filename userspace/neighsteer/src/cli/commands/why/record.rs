@@ -167,7 +167,7 @@ struct RecordedBridge<'a> {
 
 impl<'a> RecordedBridge<'a> {
     fn from_bundle(bundle: &Bundle, model: &Model, group: &'a BridgeGroup) -> anyhow::Result<Self> {
-        let addresses = bundle.host()?.addresses.remove(&*group.bridge);
+        let addresses = bundle.host()?.links.addresses.remove(&*group.bridge);
         let gateway = Gateway::for_group(group)
             .with_nat_addresses(model.rows())
             .with_host_addresses(addresses.unwrap_or_default());
