@@ -268,6 +268,7 @@ fn commands_agree_on_each_kind_of_finding_on_the_node_and_on_its_bundle() {
     relay.join().unwrap();
 
     let mut missing = cases::sentences();
+    assert!(missing.len() > 20, "the sources were misread: {missing:?}");
     missing.retain(|sentence| !printed.contains(sentence));
     assert!(missing.is_empty(), "add cases that print {missing:#?}");
 }
