@@ -189,7 +189,9 @@ impl<V: View> Schedule<'_, V> {
         let new_at = followed_at.max(host_changed_at.unwrap_or_default());
         let linux_probe_at = new_at.after(LINUX_DELAY_MS);
         let due = check.at.after(pause_ms);
-        if (new_at..linux_probe_at).contains(&check.at) && !self.is_disturbed_by_checks() {
+        // A move comes just after the check that has led to it.
+        let is_during_delay = new_at.since(check.at) < MIN_PAUSE_MS && check.at < linux_probe_at;
+        if is_during_delay && !self.is_disturbed_by_checks() {
             return Some(due.min(linux_probe_at));
         }
         Some(due)
