@@ -140,7 +140,10 @@ fn rows_follow_router_to_another_bridge() {
         assert_eq!(row_counts(&set), [1, 2]);
         // A bridge whose steering restarts leaves rows alone that disagree.
         let expected = (!between.is_empty()).then(|| correction("c", 1, MAC_B));
-        assert_eq!(take_writes(&mut set), expected.into_iter().collect::<Vec<_>>());
+        assert_eq!(
+            take_writes(&mut set),
+            expected.into_iter().collect::<Vec<_>>()
+        );
     }
 }
 
