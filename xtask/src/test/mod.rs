@@ -143,7 +143,7 @@ fn run_tiers(
         runs.into_iter().partition(|run| run.is_mostly_idle);
     let queue = |runs: Vec<_>| Mutex::new(runs.into_iter());
     let (idle_runs, busy_runs) = (queue(idle_runs), queue(busy_runs));
-    let last_runs = Vec::from_iter(last_runs.into_iter().map(|run| queue(vec![run])));
+    let last_runs: Vec<_> = last_runs.into_iter().map(|run| queue(vec![run])).collect();
 
     thread::scope(|scope| {
         let vm_thread = machines.map(|machines| scope.spawn(|| run_machines(machines)));
@@ -161,12 +161,12 @@ fn run_tiers(
             scope.spawn(move || runner.drain(queue))
         };
         let threads = [&busy_runs, &idle_runs].map(start);
-        let mut results = Vec::from_iter(vm_thread.map(join));
+        let mut results: Vec<_> = vm_thread.map(join).into_iter().collect();
         if has_vm {
             results.extend(runner.drain(&busy_runs));
         }
         results.extend(threads.into_iter().flat_map(join));
-        let threads = Vec::from_iter(last_runs.iter().map(start));
+        let threads: Vec<_> = last_runs.iter().map(start).collect();
         results.extend(threads.into_iter().flat_map(join));
         results.into_iter().collect()
     })
