@@ -1,9 +1,12 @@
 //! Tests faults of the host's own interface and of the chassis' settings, and that a healthy node
 //! with an unusual setup raises none of them.
 
+use std::process::Command;
+
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     lab::{BRIDGE_MAC, FlowSet, Lab, NODE, NODE_IPV4, NODE_IPV6, Network, node_manifest},
+    plugin::{self, PluginOutput},
 };
 use serde_json::{Value, json};
 
@@ -36,7 +39,7 @@ fn assert_says(rig: &Rig, command: &[&str], code: i32, expected: &str) {
     assert_eq!(output.status.code(), Some(code), "{command:?}: {output:?}");
 }
 
-/// Asserts that `status`, `doctor` and `why` name a fault, the last also in a bundle.
+/// Asserts that `status`, `doctor` and `why` name a fault, and that `why` and `check` do in a bundle.
 #[track_caller]
 fn assert_named(rig: &Rig, text: &str, code_of_why: i32) {
     assert_says(rig, &["status"], EXIT_FAULT, text);
@@ -48,6 +51,10 @@ fn assert_named(rig: &Rig, text: &str, code_of_why: i32) {
     assert!(rig.run(&["bundle", bundle]).status.success());
     let from_bundle = [&WHY[..], &["--from", bundle]].concat();
     assert_says(rig, &from_bundle, code_of_why, text);
+    let check = Command::new(plugin::binary())
+        .args(["check", "--from", bundle])
+        .output();
+    PluginOutput::from(check.unwrap()).expect(EXIT_FAULT, &[text]);
 }
 
 #[test]
@@ -161,4 +168,6 @@ fn lost_system_id_is_named_instead_of_a_missing_node_object() {
         is_right.then_some(()).ok_or(problems)
     });
     assert_says(&rig, &["status"], EXIT_FAULT, "system-id is not set");
+    let cause = "Open_vSwitch: external_ids:system-id";
+    assert_says(&rig, &["doctor"], EXIT_FAULT, cause);
 }

@@ -18,6 +18,28 @@ const ERROR_CAUSES: [&str; 4] = [
     "stale-flows",
 ];
 
+/// One of the agent's findings, as `check` counts it.
+#[derive(Debug)]
+pub(crate) struct Finding {
+    pub(crate) item: Item,
+    /// Whether `doctor` reports an error for it on the node. All other findings are warnings.
+    pub(crate) is_error: bool,
+}
+
+impl Finding {
+    pub(crate) fn warning(text: &str) -> Self {
+        Self {
+            item: item(Kind::Warning, text, None),
+            is_error: false,
+        }
+    }
+
+    /// Formats the finding for `check`, whose messages begin with their source.
+    pub(crate) fn message(&self) -> Text {
+        Text::new(format!("agent: {}", describe(&self.item)))
+    }
+}
+
 /// An agent's status, with further fields that show its health.
 #[derive(Deserialize)]
 pub(crate) struct StatusAnswer {
@@ -62,8 +84,24 @@ impl StatusAnswer {
         Health::new(summary, problems.chain(incidents).chain(warning).collect())
     }
 
-    pub(crate) fn into_findings(self) -> Vec<Item> {
-        self.into_health(Text::default()).items.kept
+    pub(crate) fn into_findings(self) -> Vec<Finding> {
+        // `doctor` also sees the faults of the host's own interface.
+        let incidents = self.status.incidents.iter();
+        let host_faults: Vec<_> = incidents
+            .filter(|it| (&*it.cause, &*it.subject) == ("old-mac", "this node"))
+            .map(|it| it.what.clone())
+            .collect();
+        let is_error = |(what, cause): (&str, &str)| {
+            ERROR_CAUSES.contains(&cause)
+                || host_faults.iter().any(|fault| what.ends_with(&**fault))
+        };
+        let items = self.into_health(Text::default()).items.kept.into_iter();
+        items
+            .map(|item| Finding {
+                is_error: item.incident().is_some_and(is_error),
+                item,
+            })
+            .collect()
     }
 }
 
@@ -76,21 +114,10 @@ pub(crate) fn item(kind: Kind, text: &str, advice: Option<&str>) -> Item {
     }
 }
 
-/// Whether `check` counts the finding as an error, and not as a warning.
-pub(crate) fn is_error(finding: &Item) -> bool {
-    let incident = finding.incident();
-    incident.is_some_and(|(_, cause)| ERROR_CAUSES.contains(&cause))
-}
-
 /// Formats a finding with its advice.
 pub(crate) fn describe(finding: &Item) -> Text {
     match finding.advice() {
         Some(advice) => Text::new(format!("{}; {TO_DO}{advice}", finding.text)),
         None => finding.text.clone(),
     }
-}
-
-/// Formats a finding for `check`, whose messages begin with their source.
-pub(crate) fn check_message(finding: &Item) -> Text {
-    Text::new(format!("agent: {}", describe(finding)))
 }

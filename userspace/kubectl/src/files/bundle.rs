@@ -13,17 +13,13 @@ use anyhow::{Context as _, ensure};
 use neighsteer_bundles::{
     FORMAT, Integrity, MANIFEST, MAX_ENTRIES, MAX_UNPACKED_BYTES, NO_CHECKSUMS,
 };
-use neighsteer_contract::{
-    health::{Item, Kind},
-    manifest::Manifest,
-    need::Need,
-};
+use neighsteer_contract::{manifest::Manifest, need::Need};
 use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
 use serde::Deserialize;
 
 use super::{Node, Source, names::Interner, northbound, southbound, text};
-use crate::node_health::{StatusAnswer, item};
+use crate::node_health::{Finding, StatusAnswer};
 
 const NORTHBOUND: &str = "rows/northbound.jsonl";
 const BINDINGS: &str = "rows/mac-bindings.jsonl";
@@ -50,7 +46,7 @@ pub(super) struct Parts {
     meters: Meters,
     status: Status,
     /// The agent's findings, or `None` if the bundle has no status that can be read.
-    findings: Option<Vec<Item>>,
+    findings: Option<Vec<Finding>>,
     /// Whether each bridge is steered.
     steered_by_bridge: BTreeMap<String, bool>,
     is_damaged: bool,
@@ -238,7 +234,7 @@ impl Parts {
         };
         let findings = self.findings.unwrap_or_else(|| {
             let text = "the bundle has no status of an agent, so its incidents are not known";
-            vec![item(Kind::Warning, text, None)]
+            vec![Finding::warning(text)]
         });
 
         let mut bindings = southbound::bindings_by_node(&self.rows, names)

@@ -3,13 +3,10 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use neighsteer_contract::{
-    health::Item,
-    need::{NoEvidence, Observed},
-};
+use neighsteer_contract::need::{NoEvidence, Observed};
 
 use super::{northbound::Routers, southbound::Bindings};
-use crate::text::Text;
+use crate::{node_health::Finding, text::Text};
 
 /// Maximum number of notes per node.
 const MAX_NOTES: usize = 20;
@@ -46,7 +43,7 @@ pub(crate) struct Node {
     /// Why healing alone cannot work, by bridge, as the agent recorded in a bundle.
     pub(crate) no_evidence: BTreeMap<String, NoEvidence>,
     /// The time of a bundle, in ms since the epoch, and the findings of its agent.
-    pub(crate) findings: Option<(i64, Vec<Item>)>,
+    pub(crate) findings: Option<(i64, Vec<Finding>)>,
     /// Whether a bundle shows that Open vSwitch has `other_config:hw-offload`.
     pub(crate) has_hardware_offload: bool,
     /// The conflicting files, if two different nodes share this name.

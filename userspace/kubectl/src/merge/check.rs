@@ -18,7 +18,7 @@ use super::{
     without_agent,
 };
 use crate::{
-    node_health::{StatusAnswer, check_message, is_error},
+    node_health::StatusAnswer,
     text::{Text, count},
 };
 
@@ -170,15 +170,15 @@ impl NodeCheck {
             let is_from_agent = &*check.check == "agent" && check.verdict == Verdict::Warning;
             (is_complete && is_from_agent)
                 || findings.iter().any(|finding| {
-                    finding.is_same_as(&check.found)
-                        && (is_error(finding) || check.verdict != Verdict::Error)
+                    finding.item.is_same_as(&check.found)
+                        && (finding.is_error || check.verdict != Verdict::Error)
                 })
         };
         for finding in &findings {
-            if is_error(finding) {
-                self.add_error(&*check_message(finding));
+            if finding.is_error {
+                self.add_error(&*finding.message());
             } else {
-                self.add_warning(&*check_message(finding));
+                self.add_warning(&*finding.message());
             }
         }
         for check in doctor.iter().filter(|check| !is_repeated(check)) {

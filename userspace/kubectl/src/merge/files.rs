@@ -22,7 +22,6 @@ use crate::{
         southbound::Bindings,
         text::LogSummary,
     },
-    node_health::{check_message, is_error},
     text::{Text, count},
 };
 
@@ -209,10 +208,10 @@ impl NodeReport {
 
     fn add_findings(&mut self, node: &Node) {
         for finding in node.findings.iter().flat_map(|(_, findings)| findings) {
-            if is_error(finding) {
-                self.errors.push(check_message(finding));
+            if finding.is_error {
+                self.errors.push(finding.message());
             } else {
-                self.warnings.push(check_message(finding));
+                self.warnings.push(finding.message());
             }
         }
     }
@@ -563,8 +562,8 @@ impl Report for FilesReport {
             }));
         } else {
             lines.push(
-                "\nRESUBMITS is an estimate, and the databases do not show whether a node is \
-                 already steered or which MAC is right.\n\
+                "\nRESUBMITS is an estimate, and the databases alone do not show whether a node \
+                 is already steered or which MAC is right.\n\
                  `-o wide` lists the reasons and everything these files cannot show."
                     .to_owned(),
             );
