@@ -9,9 +9,10 @@ use crate::ids::Mac;
 const LINKTYPE_ETHERNET: i32 = 1;
 const LINKTYPE_LINUX_SLL: i32 = 113;
 const LINKTYPE_LINUX_SLL2: i32 = 276;
-const IPV4_HEADER_BYTES: usize = 20;
 const IPV6_HEADER_BYTES: usize = 40;
 const VLAN_TAG_BYTES: usize = 4;
+const TCP: u8 = 6;
+const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
 /// The highest packet type in a cooked header, `PACKET_KERNEL`.
 const MAX_PACKET_TYPE: u8 = 7;
@@ -75,12 +76,18 @@ impl Link {
             // IPv6 with the next header and hop limit of NDP. Its source address is where an
             // Ethernet frame has its type.
             [0x60..=0x6f, _, _, _, 0, _, ICMPV6, 255, ..] => true,
-            // Other IPv6 and IPv4, by the version and a plausible length or fragment field.
-            [0x60..=0x6f, _, _, _, 0..=0x23, _, _, _, _, ..] => {
-                !is_like_ethernet && bytes.len() >= IPV6_HEADER_BYTES
+            // Many MACs begin like IPv6 or IPv4, so a length or a checksum must fit too. Only the
+            // usual protocols tell a truncated IPv6 packet.
+            [0x60..=0x6f, _, _, _, high, low, next_header, ..] if !is_like_ethernet => {
+                let length = IPV6_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
+                let may_be_cut = matches!(next_header, TCP | UDP | ICMPV6);
+                length == bytes.len() || (may_be_cut && length > bytes.len())
             }
-            [0x45..=0x4f, _, _, _, _, _, 0x00..=0x7f, _, _, _, ..] => {
-                !is_like_ethernet && bytes.len() >= IPV4_HEADER_BYTES
+            [first @ 0x45..=0x4f, _, high, low, ..] => {
+                let length = usize::from(u16::from_be_bytes([high, low]));
+                let header = bytes.get(..usize::from(first & 0x0f) * 4);
+                header.is_some_and(has_valid_checksum)
+                    || (!is_like_ethernet && length == bytes.len())
             }
             _ => false,
         };
@@ -163,6 +170,16 @@ impl Link {
             ..CapturedFrame::default()
         })
     }
+}
+
+/// Whether the 16-bit words of an IPv4 header add up to zero in ones' complement.
+fn has_valid_checksum(header: &[u8]) -> bool {
+    let (words, _) = header.as_chunks();
+    let sum: u32 = words
+        .iter()
+        .map(|word| u32::from(u16::from_be_bytes(*word)))
+        .sum();
+    sum.is_multiple_of(0xffff)
 }
 
 /// Whether `bytes` start with the type of IPv4, ARP, IPv6, 802.1Q or 802.1ad.

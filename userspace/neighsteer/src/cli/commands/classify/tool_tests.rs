@@ -171,11 +171,24 @@ fn hex_stream_of_a_capture_on_any_is_read() {
 }
 
 #[test]
+fn frame_to_a_mac_that_begins_like_an_ip_header_is_read() {
+    for header in [
+        "4c5e0c1122330242ac1200018035",
+        "6045bd1100330042ac120001002e",
+    ] {
+        let (frames, error) = classify_to_json(format!("{header}{}", "00".repeat(46)).as_bytes());
+        assert_eq!(frames.len(), 1, "{header}: {error}");
+    }
+}
+
+#[test]
 fn packet_without_a_link_header_is_refused_in_every_layout() {
     let [arp, ns] = hex_streams("real-tcpdump-x.txt").try_into().unwrap();
     let ping = "4500001c0001400040010000ac120003ac1200010800f7ff00000000";
     for packet in [
         ping.to_owned(),
+        // From 8.6.0.3, which looks like the type of ARP.
+        "4500001c00014000400186c408060003ac1200010800f7ff00000000".to_owned(),
         format!("00640806{arp}"),
         format!("006486dd{ns}"),
         // Cut short, and with a source address that looks like the type of an Ethernet frame.
