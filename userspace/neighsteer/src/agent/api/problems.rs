@@ -24,6 +24,10 @@ impl AgentStatus {
     }
 }
 
+pub(crate) const RESTORE_SYSTEM_ID: &str = "run `ovs-vsctl set Open_vSwitch . \
+    external_ids:system-id=ID` with the node's annotation k8s.ovn.org/node-chassis-id, and then \
+    restart ovnkube-node";
+
 /// Returns all problems in `status`, including one per open incident. The list is empty on a
 /// healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
@@ -74,10 +78,7 @@ pub(super) fn agent_problems(status: &AgentStatus) -> Vec<Problem> {
     }
     let mut skipped = status.skipped.iter();
     if let Some(root) = skipped.find(|skipped| *skipped.object == *"Open_vSwitch") {
-        problems.push(Problem::new(root.to_string()).with_advice(
-            "run `ovs-vsctl set Open_vSwitch . external_ids:system-id=ID` with the node's \
-             annotation k8s.ovn.org/node-chassis-id, and then restart ovnkube-node",
-        ));
+        problems.push(Problem::new(root.to_string()).with_advice(RESTORE_SYSTEM_ID));
     } else if status.should_steer() && status.groups.is_empty() {
         problems.push(Problem::new(if status.skipped.is_empty() {
             "no bridge is steered, because none has a gateway router for this node"

@@ -17,12 +17,15 @@ mod tests;
 
 use std::time::Duration;
 
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+
 use self::{bridges::ExpectedSteering, report::Report};
 use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
         Config, Connection, HostConfig, NodeMode,
         api::agent_status::AgentStatus,
+        api::problems::RESTORE_SYSTEM_ID,
         api::socket::{Command, ControlError, request_as},
         format_error_chain,
         model::Model,
@@ -211,12 +214,18 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
         let name = database.name();
         match live::model_up_to(database, connection).await {
             Ok(model_so_far) => {
+                // Without the chassis name, OVN's databases cannot be asked for this node's rows.
+                if let Err(error) = live::external_id(&model_so_far, SYSTEM_ID_KEY) {
+                    report.error(name, error.to_string(), RESTORE_SYSTEM_ID);
+                    report_skipped_databases(report, database, "has no system-id");
+                    return None;
+                }
                 report.ok(name, "answers");
                 model = Some(model_so_far);
             }
             Err(error) => {
                 report.unreachable(name, error.as_ref(), connection_advice(database));
-                report_skipped_databases(report, database);
+                report_skipped_databases(report, database, "does not answer");
                 return None;
             }
         }
@@ -237,11 +246,11 @@ const fn connection_advice(database: Database) -> &'static str {
 }
 
 /// Warns about the databases that come after `failed`, since they cannot be read without it.
-fn report_skipped_databases(report: &mut Report, failed: Database) {
+fn report_skipped_databases(report: &mut Report, failed: Database, reason: &str) {
     let name = failed.name();
     for database in live::DATABASES {
         if database > failed {
-            let found = format!("not checked, because {name} does not answer");
+            let found = format!("not checked, because {name} {reason}");
             report.warn(database.name(), found, format!("repair {name} first"));
         }
     }
