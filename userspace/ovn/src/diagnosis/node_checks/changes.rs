@@ -32,7 +32,9 @@ impl Traces {
     pub fn invalidate_if_changed(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
         let mut hashes = BTreeSet::new();
         for InstalledFlow { flow, .. } in flows {
-            if !is_for_data(&flow.matches) {
+            // A flow that is added by hand has no cookie, and its IPv6 addresses may be those of NDP.
+            let may_match_ndp = flow.cookie.0 == 0 && flow.matches.protocol == Some(Protocol::Ipv6);
+            if may_match_ndp || !is_for_data(&flow.matches) {
                 let mut hasher = DefaultHasher::new();
                 flow.hash(&mut hasher);
                 hashes.insert(hasher.finish());

@@ -278,10 +278,11 @@ fn only_relevant_flow_changes_invalidate_traces() {
     let normal = "priority=0, actions=NORMAL";
     let arp = "priority=9, arp, actions=drop";
     let service = "priority=110, ip, nw_dst=10.0.0.1, actions=output:2";
-    let ipv6_service = "priority=110, ipv6, ipv6_dst=fd00::1, actions=output:2";
+    let ipv6_service = "cookie=0x5e, priority=110, ipv6, ipv6_dst=fd00::1, actions=output:2";
     let node_port = "priority=110, in_port=2, tcp6, tp_src=30080, actions=output:1";
     let all_of_ipv6 = "priority=999, ipv6, actions=drop";
     let mut traces = Traces::default();
+    let multicast = "priority=500, ipv6, ipv6_dst=ff02::/16, actions=drop";
     for (flows, is_outdated) in [
         (&[normal][..], true),
         (&[normal, service], false),
@@ -289,6 +290,7 @@ fn only_relevant_flow_changes_invalidate_traces() {
         (&[arp, normal], false),
         (&[arp, normal, ipv6_service, node_port], false),
         (&[arp, normal, all_of_ipv6], true),
+        (&[arp, normal, all_of_ipv6, multicast], true),
     ] {
         let no_ports = [];
         traces.invalidate_if_changed(&parse_dump(&flows.join("\n")).unwrap(), &no_ports);
