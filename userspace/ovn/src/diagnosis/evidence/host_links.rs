@@ -77,17 +77,26 @@ impl HostLinks {
             let mut in_use = group.on_link.masquerade().filter(has_address);
             in_use.any(|other| other.address.is_ipv4() == subnet.address.is_ipv4())
         };
-        let subnets = group
+        let subnets: Vec<_> = group
             .on_link
             .masquerade()
-            .filter(|subnet| has_address(subnet) || (is_required && !has_other_subnet(subnet)));
+            .filter(|subnet| has_address(subnet) || (is_required && !has_other_subnet(subnet)))
+            .collect();
         let missing: BTreeSet<_> = subnets
+            .iter()
+            .copied()
             .flat_map(|subnet| [ROUTER_OFFSET, DUMMY_HOP_OFFSET].map(|at| address_at(subnet, at)))
             .flatten()
             .filter(|ip| !neighbours.contains(ip))
             .collect();
         if missing.is_empty() {
-            return None;
+            let subnet = subnets.into_iter().find(|subnet| !has_address(subnet))?;
+            let ip = address_at(subnet, HOST_OFFSET)?;
+            return Some(HostFault {
+                what: format!("the host lacks its masquerade address {ip} on {interface}"),
+                effect: "the host and host-network pods reach no Service of that IP family",
+                advice: "restart ovnkube-node, which restores the address".to_owned(),
+            });
         }
         let lacks_next_hop = missing
             .iter()
@@ -225,6 +234,17 @@ mod tests {
             ..HostLinks::default()
         };
         assert!(found(&links, &group).contains("169.254.0.4"));
+    }
+
+    #[test]
+    fn lost_masquerade_address_is_named_while_the_neighbours_remain() {
+        let group = Recorded::VLAN.topology().groups.remove(0);
+        for address in ["169.254.0.2", "fd69::2"] {
+            let mut links = healthy(&group, &group.bridge);
+            let own = links.addresses.get_mut(&*group.bridge).unwrap();
+            own.retain(|own| *own != ip(address));
+            assert!(found(&links, &group).contains(&format!("masquerade address {address}")));
+        }
     }
 
     #[test]
