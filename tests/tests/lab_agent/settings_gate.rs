@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    net::TcpListener,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
@@ -105,4 +106,28 @@ fn rejected_settings_end_the_wait_and_reach_doctor_and_the_bundle() {
     // The file has the running settings again, so nothing is left to reload.
     swap(&file, "");
     expect_gate(&rig, "--wait=0", EXIT_OK, "OK: agent");
+    swap(&file, "heal = true");
+    let text = expect_gate(&rig, "--wait=0", EXIT_FAULT, "has not loaded");
+    assert!(!text.contains(refused[0]), "{text}");
+}
+
+#[test]
+fn gate_waits_until_the_agent_listens_on_its_address() {
+    let rig = Rig::with_udns(1);
+    let address = "127.0.0.1:9555";
+    let other_program = rig.lab.node_netns().enter(|| TcpListener::bind(address));
+    let other_program = other_program.unwrap().unwrap();
+    let _agent = rig.agent(&["--metrics", address]);
+    rig.wait_until_status("the busy address", |status| {
+        status["listen_errors"][address].is_string()
+    });
+    expect_gate(
+        &rig,
+        "--wait=0",
+        EXIT_FAULT,
+        "cannot listen on 127.0.0.1:9555",
+    );
+
+    drop(other_program);
+    expect_gate(&rig, "--wait=1m", EXIT_OK, "OK: agent");
 }

@@ -81,6 +81,7 @@ pub(super) fn warnings() -> Vec<Value> {
         json!({"reload_error": "invalid TOML", "settings": {"state": "refused"}}),
         json!({"settings": {"state": "changed", "reason": "the file has new settings"}}),
         json!({"settings": {"state": "invalid", "reason": "the file has an error"}}),
+        json!({"listen_errors": {"127.0.0.1:9477": "Address already in use"}}),
         json!({"paused": true, "need": need("no", "heal")}),
         json!({"steering_gate": false, "groups": [], "need": need("no", "heal"), "healing": off,
             "skipped": [{"object": "br-ex", "reason": "it has no uplink"}]}),

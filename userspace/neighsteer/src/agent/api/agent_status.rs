@@ -8,6 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::Arc,
 };
 
@@ -69,6 +70,9 @@ pub(crate) struct AgentStatus {
     /// Whether the agent runs with the settings that its file has now. `None` for older agents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<Settings<String>>,
+    /// The reason for each address of `--http` and `--metrics` on which the agent cannot listen.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) listen_errors: BTreeMap<SocketAddr, String>,
     /// Whether `disable-udn-arp-ndp-flood` is on. It stays true while the agent is paused.
     pub(crate) steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
@@ -173,6 +177,7 @@ impl AgentStatus {
             pid: std::process::id(),
             reload_error,
             settings,
+            listen_errors: super::http::listen_errors().clone(),
             ..Self::default()
         }
     }

@@ -16,7 +16,7 @@ fn warning(text: impl Into<String>) -> Finding {
 
 /// Says why the agent does not run with the settings that its file has now.
 pub(crate) fn settings_warnings(status: &AgentStatus) -> impl Iterator<Item = Finding> {
-    let correct = "correct that, and reload again";
+    let correct = "correct that, and reload";
     let unapplied = status.settings.as_ref().and_then(|settings| {
         let advice = match settings.state {
             SettingsState::Changed => Some("run `systemctl reload neighsteer`, or send SIGHUP"),
@@ -27,7 +27,11 @@ pub(crate) fn settings_warnings(status: &AgentStatus) -> impl Iterator<Item = Fi
     });
     let refused = status.reload_error.as_ref();
     let refused = refused.map(|error| warning(reload_refused(error)).with_advice(correct));
-    unapplied.into_iter().chain(refused)
+    let not_listening = status.listen_errors.iter().map(|(address, error)| {
+        warning(format!("the agent cannot listen on {address}: {error}"))
+            .with_advice("free that address, or change the setting `http` or `metrics`")
+    });
+    unapplied.into_iter().chain(refused).chain(not_listening)
 }
 
 pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {

@@ -79,8 +79,8 @@ impl SettingsFile {
             ),
         };
         // A refusal no longer matters once the file is back at the running settings.
-        let refused = refused.filter(|_| state != SettingsState::Applied);
-        let reload_error = refused.map(|(_, error)| error.clone());
+        self.refused.take_if(|_| state == SettingsState::Applied);
+        let reload_error = self.refused.as_ref().map(|(_, error)| error.clone());
         (Settings { state, reason }, reload_error)
     }
 }

@@ -5,12 +5,12 @@ mod query;
 pub(crate) mod why;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     convert::Infallible,
     net::{IpAddr, SocketAddr},
     pin::pin,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -145,20 +145,29 @@ pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
     }
 }
 
+/// Returns the reason for each configured address on which the agent does not listen.
+pub(super) fn listen_errors() -> MutexGuard<'static, BTreeMap<SocketAddr, String>> {
+    static ERRORS: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
+    ERRORS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, server: Arc<Server>) {
     let mut warned = false;
     let start = Instant::now();
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
+                listen_errors().remove(&address);
                 tracing::info!(%address, "serving metrics and probes");
                 return serve(listener, &allowlist, server).await;
             }
-            Err(error) if !warned && start.elapsed() >= BIND_GRACE => {
-                warned = true;
-                tracing::warn!(%address, %error, "cannot listen for metrics and probes (--http, --metrics); retrying");
+            Err(error) => {
+                listen_errors().insert(address, error.to_string());
+                if !warned && start.elapsed() >= BIND_GRACE {
+                    warned = true;
+                    tracing::warn!(%address, %error, "cannot listen for metrics and probes (--http, --metrics); retrying");
+                }
             }
-            Err(_) => {}
         }
         sleep(BIND_INTERVAL).await;
     }
