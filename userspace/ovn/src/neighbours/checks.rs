@@ -272,6 +272,7 @@ impl NeighbourTable {
             entry.outage = Some(Outage {
                 mac,
                 since,
+                checked_at: now,
                 failed_at: None,
             });
         }

@@ -63,6 +63,8 @@ pub(super) struct Outage {
     pub(super) mac: Mac,
     /// When the first packet or probe went unanswered.
     pub(super) since: Millis,
+    /// When its first check began.
+    pub(super) checked_at: Millis,
     /// When requests to all hosts last timed out.
     pub(super) failed_at: Option<Millis>,
 }
@@ -239,9 +241,15 @@ impl Entry {
             .any(|traffic| traffic.answers > 0);
         // A proxy would have replied during a long absence, and Linux would have given up `old`.
         let is_given_up = self.outage.is_some_and(|outage| {
+            // Traffic that never gets answers does not show when the absence began.
+            let since = if has_answered {
+                outage.since
+            } else {
+                outage.checked_at
+            };
             outage
                 .failed_at
-                .is_some_and(|at| at.since(outage.since) > SHORT_ABSENCE_MS)
+                .is_some_and(|at| at.since(since) > SHORT_ABSENCE_MS)
         });
         Replaced {
             mac: old,

@@ -288,3 +288,24 @@ fn routers_that_have_missed_an_announcement_count_as_repaired_if_they_have_lost_
         assert_eq!(world.repairs.len(), 1, "{ip} {delay_ms}");
     }
 }
+
+#[test]
+fn one_failed_check_of_a_virtual_mac_is_no_long_absence() {
+    for mode in MODES {
+        let mut world = World::with_neighbour(mode, HOST, Host::arp_only(OLD_MAC));
+        // The checks come after 1 and 31 s.
+        world.advance_ms(30_000);
+        world.is_uplink_down = true;
+        world.advance_ms(5_000);
+        world.is_uplink_down = false;
+        world.hosts.insert(HOST, vec![Host::arp_only(PROXY_MAC)]);
+        while !world.all_rows_have(HOST, PROXY_MAC) {
+            world.step();
+        }
+        world.advance_ms(3_000);
+        let hosts = [PROXY_MAC, OLD_MAC].map(Host::arp_only);
+        world.hosts.insert(HOST, hosts.into());
+        world.advance_ms(3_000);
+        assert!(world.all_rows_have(HOST, OLD_MAC));
+    }
+}
