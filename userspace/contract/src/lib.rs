@@ -31,6 +31,7 @@ mod resubmits;
 pub mod status;
 mod text;
 pub mod why;
+pub mod words;
 
 pub use neighsteer_common::ids::Mac;
 

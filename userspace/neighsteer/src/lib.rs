@@ -9,11 +9,11 @@
 pub mod agent;
 pub mod cli;
 mod one_line;
-mod plural;
 #[cfg(not(without_released))]
 mod released;
 
 pub use neighsteer_common::{ids, plain_file};
+use neighsteer_contract::words;
 pub use neighsteer_datapath as datapath;
 pub use neighsteer_openflow as openflow;
 use neighsteer_ovn::diagnosis;

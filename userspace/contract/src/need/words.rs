@@ -6,7 +6,7 @@
 //! the number of resubmits that ovs-vswitchd allows for each frame.
 
 use super::{Answer, Cost, Limit, Load, MAX_RESUBMITS, Meter, Step};
-use crate::List;
+use crate::{List, words::count};
 
 /// Whether `cost` grows with the number of routers. Only then is the spare capacity known.
 const fn grows_with_routers(cost: Cost) -> bool {
@@ -143,11 +143,10 @@ impl Load {
         if setup.is_local_gateway {
             return limit;
         }
-        let routers_over_capacity = routers.saturating_sub(capacity);
-        let plural = if routers_over_capacity == 1 { "" } else { "s" };
+        let networks = count(routers.saturating_sub(capacity), "network");
         format!(
-            "{limit}: after a failover, the pods of {routers_over_capacity} network{plural} send \
-             to the old MAC, and the first {family} connections to new hosts can wait 1 to 2 s"
+            "{limit}: after a failover, the pods of {networks} send to the old MAC, and the first \
+             {family} connections to new hosts can wait 1 to 2 s"
         )
     }
 

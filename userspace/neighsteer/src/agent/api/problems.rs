@@ -11,7 +11,7 @@ use crate::{
     },
     mirror::{self, Recipients},
     ovsdb::LockState,
-    plural::count,
+    words::count,
 };
 
 type Problem = neighsteer_contract::status::Problem<String>;

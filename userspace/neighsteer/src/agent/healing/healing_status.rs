@@ -8,7 +8,7 @@ use neighsteer_ovn::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::plural::count;
+use crate::words::count;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -23,4 +23,4 @@ pub(crate) mod trace;
 pub(crate) mod version;
 pub(crate) mod why;
 
-pub(crate) use crate::plural;
+pub(crate) use crate::words;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use neighsteer_contract::pause::Pause;
 use tokio::time::{Instant, sleep};
 
-use super::plural::count;
+use super::words::count;
 use crate::{
     agent::api::{
         agent_status::AgentStatus,

@@ -9,12 +9,9 @@ use std::{
     net::IpAddr,
 };
 
-use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, finding::pluralise,
-    other_interfaces,
-};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, other_interfaces};
 use crate::{
-    base::text::names as join_names,
+    base::text::{self, names as join_names},
     diagnosis::evidence::{
         Bindings, Claim, Dispute, DisputeKind, RecentChanges, is_link_local,
         share_load_balancing_group,
@@ -150,7 +147,7 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!(
                 "{sender} claims {address}, which is {description} ({own_mac}), in {}",
-                pluralise(frames, "frame")
+                text::count(frames, "frame")
             ),
             effect: effect.to_owned(),
             advice: format!(
@@ -223,7 +220,7 @@ impl Inspection<'_> {
                 format!(
                     "{name} is claimed in turn by {hosts}: its MAC changed at least {} in \
                      {seconds} s",
-                    pluralise(count, "time")
+                    text::count(count, "time")
                 ),
                 Figures {
                     seconds: Some(seconds),

@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
 use crate::{
-    base::text::names,
+    base::text::{self, names},
     model::routes::{NextHop, Outage},
 };
 
@@ -74,7 +74,7 @@ impl Inspection<'_> {
         );
         let other_routes = match outage.count {
             0 | 1 => String::new(),
-            count => format!(" and {}", pluralise(count - 1, "other route")),
+            count => format!(" and {}", text::count(count - 1, "other route")),
         };
         let diagnosis = Diagnosis {
             what: format!(

@@ -6,9 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use super::{Cause, Diagnosis, Figures, Finding, finding::pluralise};
+use super::{Cause, Diagnosis, Figures, Finding};
 use crate::{
-    base::text::names,
+    base::text::{self, names},
     model::{
         constants::AGE_THRESHOLD_OPTION,
         gateway::network_name,
@@ -158,8 +158,8 @@ impl WrongOption {
             subject: option.into(),
             what: format!(
                 "MAC_Binding has {at_least}{} for {} with {wrong_setting}: {}",
-                pluralise(rows, "row"),
-                pluralise(routers.len(), "gateway router"),
+                text::count(rows, "row"),
+                text::count(routers.len(), "gateway router"),
                 names(router_names)
             ),
             effect: format!(

@@ -3,12 +3,11 @@
 
 use std::net::IpAddr;
 
-use super::{
-    Cause, Finding, Inspection,
-    finding::{MAX_LISTED, pluralise},
-    no_answer::REPLY_TIMEOUT_MS,
+use super::{Cause, Finding, Inspection, finding::MAX_LISTED, no_answer::REPLY_TIMEOUT_MS};
+use crate::{
+    base::{text, time::Millis},
+    model::constants::BUFFER_TIMEOUT_MS,
 };
-use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// The findings that are merged if the routers are cut off.
 const SYMPTOMS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
@@ -150,7 +149,7 @@ impl Inspection<'_> {
             "no neighbour answers the gateway routers, which send {untagged_or_on_vlan}; {}; the \
              same applies to {}",
             diagnosis.what,
-            pluralise(others.len(), "other host")
+            text::count(others.len(), "other host")
         );
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);

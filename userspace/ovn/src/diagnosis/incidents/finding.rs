@@ -1,7 +1,7 @@
 //! Defines [`Finding`], a point-in-time report of one fault that pairs a human-readable diagnosis
 //! with machine-readable figures.
 
-use std::{fmt::Display, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -130,15 +130,5 @@ impl Diagnosis {
             diagnosis: self,
             figures: Some(figures),
         }
-    }
-}
-
-/// Formats a count and a noun, appending `s` unless the count is 1.
-pub(super) fn pluralise(count: impl Display, noun: &str) -> String {
-    let count = count.to_string();
-    if count == "1" {
-        format!("1 {noun}")
-    } else {
-        format!("{count} {noun}s")
     }
 }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use super::{Cause, Diagnosis, Figures, Finding, finding::pluralise};
+use super::{Cause, Diagnosis, Figures, Finding};
+use crate::base::text;
 
 /// The `kernel-table-full` threshold, as a percentage of `gc_thresh3`.
 const FULL_PERCENT: u64 = 90;
@@ -151,7 +152,7 @@ impl fmt::Display for KernelTableUse {
             write!(
                 f,
                 ", and has just overflowed {}",
-                pluralise(self.overflows, "time")
+                text::count(self.overflows, "time")
             )?;
         }
         let Some(host) = &self.host else {

@@ -1,6 +1,7 @@
 //! Reports `mirror-full` when the number of neighbours exceeds the mirror's limit.
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::base::text;
 
 impl Inspection<'_> {
     pub(super) fn check_mirror_limit(&self) -> Option<Finding> {
@@ -12,7 +13,7 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!(
                 "the mirror skips {}: its limit is {max}",
-                pluralise(skipped, "neighbour")
+                text::count(skipped, "neighbour")
             ),
             effect: "user-defined networks resolve these neighbours themselves".to_owned(),
             advice:

@@ -10,10 +10,12 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
     AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, Neighbour, RequestTable,
-    finding::pluralise,
 };
 use crate::{
-    base::{text::names, time::Millis},
+    base::{
+        text::{self, names},
+        time::Millis,
+    },
     diagnosis::evidence::{RequestHistory, RequestSeries, is_link_local},
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
@@ -308,7 +310,7 @@ impl Inspection<'_> {
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
                     "{name} does not answer, and {mac} is still its MAC on {}: {request_summary}",
-                    pluralise(rows.len(), "gateway router")
+                    text::count(rows.len(), "gateway router")
                 ),
                 format!(
                     "{check_host_advice}; if it has a new MAC, have it announce the change ({})",
@@ -420,7 +422,7 @@ impl Inspection<'_> {
         } else {
             "neighbour solicitation"
         };
-        let requests = pluralise(series.requests, kind);
+        let requests = text::count(series.requests, kind);
         let seconds = series.span_ms().div_ceil(1_000);
         let request_summary = format!("this node has sent {requests} in {seconds} s");
         if networks.is_empty() {

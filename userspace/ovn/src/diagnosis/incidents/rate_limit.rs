@@ -9,11 +9,12 @@ use std::{
     net::IpAddr,
 };
 
-use super::{
-    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable, finding::pluralise,
-};
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable};
 use crate::{
-    base::{text::names, time::Millis},
+    base::{
+        text::{self, names},
+        time::Millis,
+    },
     model::constants::METER_RATE,
 };
 
@@ -391,7 +392,7 @@ impl Drops {
         let seconds = self.last_drop_at.since(self.since).div_ceil(1_000).max(1);
         let rate_clause = self
             .rate
-            .map(|rate| format!(", which allows {} a second,", pluralise(rate, "packet")))
+            .map(|rate| format!(", which allows {} a second,", text::count(rate, "packet")))
             .unwrap_or_default();
         let (effect, advice) = if limits_requests(meter) {
             let effect = "each dropped packet came from a pod and should have triggered a \
@@ -419,7 +420,7 @@ impl Drops {
             subject: meter.into(),
             what: format!(
                 "OVN's meter {meter}{rate_clause} dropped {} in {seconds} s",
-                pluralise(self.packets, "packet")
+                text::count(self.packets, "packet")
             ),
             effect,
             advice,

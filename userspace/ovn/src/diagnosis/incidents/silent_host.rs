@@ -12,11 +12,10 @@ use std::{
 };
 
 use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, finding::pluralise,
-    serving_macs::silence_ms,
+    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, serving_macs::silence_ms,
 };
 use crate::{
-    base::time::Millis,
+    base::{text, time::Millis},
     diagnosis::evidence::{Attempts, BindingIndex, Claim, Neighbour, RETRY_MS},
     ids::Mac,
     model::gateway::Role,
@@ -372,7 +371,7 @@ impl Inspection<'_> {
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let used_by = match routers.len() {
             0 => String::new(),
-            count => format!(", used by {}", pluralise(count, "gateway router")),
+            count => format!(", used by {}", text::count(count, "gateway router")),
         };
 
         let kernel_has_other_mac = self

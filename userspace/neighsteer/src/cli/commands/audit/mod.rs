@@ -14,7 +14,7 @@ use neighsteer_contract::audit::{Audit, Verdict};
 use neighsteer_ovn::node_checks::{Fault, verdict};
 use tokio::time::sleep;
 
-use super::plural::count;
+use super::words::count;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},

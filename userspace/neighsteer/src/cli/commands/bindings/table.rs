@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, io};
 
+use neighsteer_contract::words::first_names;
+
 use super::report::{BindingsReport, Difference, FollowerBindings, RowCounts, SourceBinding};
 use crate::{
     cli::output::print::Output,
@@ -184,7 +186,7 @@ fn describe_differences(follower: &FollowerBindings) -> String {
             .map(describe_row)
             .collect();
         if !rows.is_empty() {
-            sections.push(format!("{heading}: {}", abbreviated_list(&rows)));
+            sections.push(format!("{heading}: {}", first_names(MAX_LISTED, &rows)));
         }
     }
     let mut by_bridge: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -193,19 +195,12 @@ fn describe_differences(follower: &FollowerBindings) -> String {
         ips.push(row.ip.to_string());
     }
     for (bridge, ips) in by_bridge {
-        sections.push(format!("learned on {bridge}: {}", abbreviated_list(&ips)));
+        sections.push(format!(
+            "learned on {bridge}: {}",
+            first_names(MAX_LISTED, &ips)
+        ));
     }
     sections.join("; ")
-}
-
-/// Lists the first few items and counts the rest, as in `a, b, c and 2 more`.
-fn abbreviated_list(items: &[String]) -> String {
-    match items.split_at_checked(MAX_LISTED) {
-        Some((listed, rest)) if !rest.is_empty() => {
-            format!("{} and {} more", listed.join(", "), rest.len())
-        }
-        _ => items.join(", "),
-    }
 }
 
 fn describe_row(difference: &Difference) -> String {

@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 
-use super::plural::count;
+use super::words::count;
 use crate::cli::{
     args::{
         connection::{ConnectionArgs, StateArgs},

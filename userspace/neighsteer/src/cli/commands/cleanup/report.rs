@@ -5,7 +5,7 @@ use std::{io, net::IpAddr, sync::Arc};
 use serde::Serialize;
 
 use crate::{
-    agent::format_error_chain, cli::output::print::Output, plural::count, statics::StaticRow,
+    agent::format_error_chain, cli::output::print::Output, statics::StaticRow, words::count,
 };
 
 /// Maximum number of unrecognised static bindings to list in the text output.

@@ -14,7 +14,7 @@ use crate::{
         monitor::kernel,
     },
     audit,
-    cli::{client::node_checks::read_live_bridge_state, commands::plural::count},
+    cli::{client::node_checks::read_live_bridge_state, commands::words::count},
     datapath::{Hook, load, netlink},
     diagnosis::incidents::BlindSpot,
     openflow::{Cookie, InstalledFlow, Switch},

@@ -3,7 +3,7 @@
 use super::report::Report;
 use crate::{
     agent::{NodeConfig, bindings::node_ips::ADD_OWN_NODE, format_error_chain, model::Model},
-    cli::{client::node_objects::read_inventory, commands::plural::count},
+    cli::{client::node_objects::read_inventory, commands::words::count},
     sources::SourceConfig,
     statics::{self, OwnNode, Warning},
     topology::Prefix,

@@ -14,7 +14,7 @@ use crate::{
     },
     cli::{
         args::agent::AgentSettings,
-        commands::{cleanup::report::LIST_FOREIGN_ROWS_COMMAND, plural::count},
+        commands::{cleanup::report::LIST_FOREIGN_ROWS_COMMAND, words::count},
     },
     statics::{Masquerade, Owner, StaticRow},
 };

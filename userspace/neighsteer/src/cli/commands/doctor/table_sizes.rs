@@ -10,7 +10,7 @@ use crate::{
         model::Model,
         monitor::{fdb_size, kernel},
     },
-    cli::{client::live, commands::plural::count},
+    cli::{client::live, commands::words::count},
     diagnosis::incidents::{BindingGrowth, BindingTable, RowCounts},
     mirror::GroupMembers,
     openflow::unixctl::UnixCtl,

@@ -10,7 +10,7 @@ use std::{io, sync::Arc};
 use serde::Serialize;
 
 use self::shared_lookup::LookupFlows;
-use super::{audit::select_groups, plural::count};
+use super::{audit::select_groups, words::count};
 use crate::{
     agent::{format_error_chain, monitor::switch::integration_bridge},
     cli::{

@@ -18,8 +18,8 @@ use crate::{
         output::{Finding, print::Output},
     },
     openflow::{Flow, FlowChanges, Switch},
-    plural::count,
     topology::BridgeGroup,
+    words::count,
 };
 
 /// The flows and meters that the shared lookup should have.

@@ -15,7 +15,7 @@ use self::{
     summary::Verbosity,
     wait::{health_after_wait, wait_until_healthy},
 };
-use super::plural::count;
+use super::words::count;
 use crate::{
     agent::{
         api::{

@@ -2,7 +2,7 @@
 //! IPs.
 
 use crate::{
-    agent::api::agent_status::AgentStatus, cli::commands::plural::count, statics::Strategy,
+    agent::api::agent_status::AgentStatus, cli::commands::words::count, statics::Strategy,
 };
 
 /// Describes how followers resolve node IPs and why that strategy was chosen.

@@ -14,7 +14,7 @@ use crate::{
         api::{agent_status::AgentStatus, warnings::next_step},
         healing,
     },
-    plural::count,
+    words::count,
 };
 
 /// Maximum number of incidents to list without `--details`.

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, io};
 
 use serde::Serialize;
 
-use super::{plural::count, status::nodes::describe_strategy};
+use super::{status::nodes::describe_strategy, words::count};
 use crate::{
     agent::api::{agent_status::AgentStatus, socket::Command},
     cli::{

@@ -3,7 +3,7 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::plural::count;
+use crate::words::count;
 
 /// The values of `--dry-run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
