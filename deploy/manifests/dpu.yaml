@@ -60,7 +60,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.7.0
+          image: neighsteer:0.8.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -205,7 +205,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.7.0
+          image: neighsteer:0.8.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -350,7 +350,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.7.0
+          image: neighsteer:0.8.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:

@@ -55,7 +55,7 @@ spec:
       terminationGracePeriodSeconds: 10
       initContainers:
         - name: cleanup
-          image: neighsteer:0.7.0
+          image: neighsteer:0.8.0
           imagePullPolicy: IfNotPresent
           args: ["cleanup", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -99,7 +99,7 @@ spec:
             - { name: state, mountPath: /run/neighsteer }
       containers:
         - name: agent
-          image: neighsteer:0.7.0
+          image: neighsteer:0.8.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
