@@ -432,6 +432,27 @@ fn status_waits_until_the_agent_has_loaded_its_file() {
 }
 
 #[test]
+fn status_waits_until_the_agent_listens_on_its_ports() {
+    static QUERIES: AtomicUsize = AtomicUsize::new(0);
+    let plugin = Plugin::new(cluster(1, |_, _| {
+        let mut status = recorded("status");
+        status["problems"] = json!([]);
+        if QUERIES.fetch_add(1, Ordering::SeqCst) < 2 {
+            status["listen_errors"] = json!({"0.0.0.0:9478": "Address in use"});
+        }
+        json_reply(&status, EXIT_OK)
+    }));
+    let statement =
+        "NOT OK: the agent cannot listen on 0.0.0.0:9478: Address in use (on node-000)\n";
+    plugin
+        .run("status --wait=0")
+        .expect(EXIT_FAULT, &[statement]);
+    plugin
+        .run("status --wait")
+        .expect(EXIT_OK, &["waiting: no healthy agent on node-000"]);
+}
+
+#[test]
 fn status_begins_with_the_statement_of_the_worst_agent() {
     let plugin = Plugin::new(cluster(3, |number, _| {
         let (level, kind) = [

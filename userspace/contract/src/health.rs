@@ -164,3 +164,9 @@ pub enum SettingsState {
 pub fn reload_refused(error: &str) -> String {
     format!("the last reload was refused, so the earlier settings apply: {error}")
 }
+
+/// Describes an entry of the field `listen_errors` of the agent's status.
+#[must_use]
+pub fn cannot_listen(address: &str, error: &str) -> String {
+    format!("the agent cannot listen on {address}: {error}")
+}

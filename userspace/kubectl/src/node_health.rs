@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
-    health::{Health, Item, Kind, Settings, TO_DO, reload_refused},
+    health::{Health, Item, Kind, Settings, TO_DO, cannot_listen, reload_refused},
     status::Status,
 };
 use serde::{Deserialize, de::IgnoredAny};
@@ -49,6 +49,8 @@ pub(crate) struct StatusAnswer {
     pub(crate) suspended: BTreeMap<Text, IgnoredAny>,
     reload_error: Option<Text>,
     settings: Option<Settings>,
+    #[serde(default)]
+    listen_errors: BTreeMap<Text, Text>,
     /// Agents up to 0.6.0 do not send this.
     health: Option<Health>,
 }
@@ -58,12 +60,19 @@ impl StatusAnswer {
     pub(crate) fn unapplied_settings(&self) -> Option<Text> {
         let reason = self.settings.as_ref().and_then(|it| it.reason.clone());
         let refusal = || Some(Text::new(reload_refused(self.reload_error.as_ref()?)));
+        let not_listening = || {
+            let (address, error) = self.listen_errors.first_key_value()?;
+            Some(Text::new(cannot_listen(address, error)))
+        };
         let left_out = || {
             (self.status.groups.is_empty() && self.status.skipped.0 > 0).then(|| {
                 Text::new("all bridges are left out; `neighsteer status` on the node says why")
             })
         };
-        reason.or_else(refusal).or_else(left_out)
+        reason
+            .or_else(refusal)
+            .or_else(not_listening)
+            .or_else(left_out)
     }
 
     /// Returns the agent's judgement, or makes one from the fields that an older agent has.

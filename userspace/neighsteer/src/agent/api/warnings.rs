@@ -1,7 +1,7 @@
 //! Lists the findings that do not change the exit code of `status`.
 
 use neighsteer_contract::{
-    health::{Kind, SettingsState, TO_DO, reload_refused},
+    health::{Kind, SettingsState, TO_DO, cannot_listen, reload_refused},
     need::{Answer, Need, Step},
     status::shared_lookup_warning,
 };
@@ -28,7 +28,7 @@ pub(crate) fn settings_warnings(status: &AgentStatus) -> impl Iterator<Item = Fi
     let refused = status.reload_error.as_ref();
     let refused = refused.map(|error| warning(reload_refused(error)).with_advice(correct));
     let not_listening = status.listen_errors.iter().map(|(address, error)| {
-        warning(format!("the agent cannot listen on {address}: {error}"))
+        warning(cannot_listen(&address.to_string(), error))
             .with_advice("free that address, or change the setting `http` or `metrics`")
     });
     unapplied.into_iter().chain(refused).chain(not_listening)
