@@ -449,9 +449,9 @@ impl Inspection<'_> {
                 format!("if {mac} is not the address's new MAC, {effect}"),
                 format!(
                     "look up {mac} in the switch: another host, or a switch that tracks devices, \
-                     may send requests with the address {address}; \
-                     `neighsteer why NETWORK {destination}` sends a probe, whose reply corrects \
-                     the routers"
+                     may send requests with the address {address}; if {mac} does not reply, \
+                     `neighsteer why NETWORK {destination}` corrects the routers; otherwise \
+                     remove the address from that host, and announce it from its holder"
                 ),
             )
         } else {

@@ -218,7 +218,9 @@ impl Evidence<'_> {
                      paths that are in use"
             )
         } else if self.agent == Agent::Steering && !self.is_standing_down {
-            "see `neighsteer status` for why the agent does not correct it".to_owned()
+            "see `neighsteer status` for why the agent does not correct it, or have the host \
+             announce its address"
+                .to_owned()
         } else if self.agent == Agent::Paused {
             "run `neighsteer resume`".to_owned()
         } else {
