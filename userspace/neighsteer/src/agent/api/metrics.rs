@@ -76,7 +76,7 @@ const PAUSED: Metric = gauge(
 const RELOAD_REFUSED: Metric = gauge(
     "neighsteer_reload_refused",
     &[],
-    "1 if the last reload was refused, so that the earlier settings apply",
+    "1 after a refused reload, until a reload succeeds or the file has the running settings again",
 );
 const CONVERGED: Metric = gauge(
     "neighsteer_converged",

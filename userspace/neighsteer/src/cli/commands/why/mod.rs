@@ -59,8 +59,9 @@ use crate::{
 Like arping and ndisc6, this command probes the neighbour. It sends up to three requests from the \
 node's address, which requires the NET_RAW capability. If the reply's MAC differs from the \
 router's binding, it sends up to seven more to detect load sharing. If several MACs reply, the \
-routers get the one that was announced last, or else the host's. The output lists \
-each row that the probe changed. With --passive or --from, nothing is sent.
+routers get the one that was announced last, or else the host's. It also probes an EgressIP or \
+VIP of this node, to find another host that has it. The output lists each row that the probe \
+changed. With --passive or --from, nothing is sent.
 
 The exit code is 0 if every check passed, 1 if a check failed, and 2 if a check was inconclusive. \
 Skipping the probe with --passive does not affect the exit code.
