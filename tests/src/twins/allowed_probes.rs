@@ -1,5 +1,5 @@
 //! Computes how many probes for stray frames and static bindings the agent may send during a step.
-//! `probe_rules` has healing's probes.
+//! `budget` has healing's probes.
 
 use super::history::{Address, Agent, FrameKind, Owner, Step, is_follower};
 use super::limits::LimitTracker;
