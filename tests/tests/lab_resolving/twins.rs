@@ -247,6 +247,15 @@ fn former_holder_that_still_replies_costs_the_host_nothing() {
 }
 
 #[test]
+fn row_from_a_repair_costs_nothing_after_the_next_holders_request() {
+    let case = parse_case(
+        "move b6 h1; agent start; talk b6 1,2,host 8; age b6 0,3; move b6 h3; ping b6 2,host; \
+         move b6 h2; send b6 h2 unicast-request; ping b6 3,host",
+    );
+    assert_cases_pass(Release::LATEST, &[Mode::Heal], &[case]);
+}
+
+#[test]
 fn start_after_a_missed_announcement_spreads_no_former_holder() {
     assert_no_regression(&[
         "move a4 h1; ping a4 0-3,host; share a4 h2; hang a4 h1; miss a4 h2 0; agent start; \

@@ -82,15 +82,27 @@ impl NeighbourTable {
     /// Checks `ip` if routers send to another MAC than the announced one or the host's, even if that
     /// MAC answers.
     pub(crate) fn compare_rows(&mut self, ip: IpAddr, view: &impl View, now: Millis) {
-        let schedule = self.schedule(ip, self.entry(ip), view, now);
         // Without evidence, any row may be in use.
         let is_in_use = |path| view.traffic(path).is_none_or(|seen| seen.is_in_use(now));
+        self.check_outdated_rows(ip, is_in_use, view, now);
+    }
+
+    /// Checks `ip` if routers have another MAC than the announced one or the host's, on a path for
+    /// which `needs_check` is true.
+    pub(super) fn check_outdated_rows(
+        &mut self,
+        ip: IpAddr,
+        needs_check: impl Fn(Path) -> bool,
+        view: &impl View,
+        now: Millis,
+    ) {
+        let schedule = self.schedule(ip, self.entry(ip), view, now);
         let since = Millis(now.0.saturating_sub(MAX_PAUSE_MS));
         let is_outdated = |&mac: &Mac| {
             // Rows that the mirror leaves alone must not wait until a chance reply decides.
             let is_mirrored = view.is_mirrored(ip, mac);
             let is_undecided = is_mirrored && schedule.entry.state == State::Stale;
-            (is_undecided || self.next_hops.paths((ip, mac)).any(is_in_use))
+            (is_undecided || self.next_hops.paths((ip, mac)).any(&needs_check))
                 && schedule.has_unasked_mac((ip, mac), since)
                 && (is_mirrored || !schedule.has_replied_since(mac))
         };

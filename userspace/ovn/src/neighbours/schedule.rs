@@ -105,6 +105,8 @@ impl<V: View> Schedule<'_, V> {
         match self.entry.state {
             // Each claim would start another verification, which a hung MAC wins by replying.
             State::Disputed { .. } if self.preferred_mac(path).is_some() => true,
+            // Without a mirror, routers that have missed the claim get its MAC only from a check.
+            State::Claimed { mac, .. } => path.1 != mac && !view.is_mirrored(ip, mac),
             // The view can show an announcement so late that a check has overtaken it.
             State::Moved { new, .. } => {
                 let announced = self.entry.announcements.announced(ip, view, now);

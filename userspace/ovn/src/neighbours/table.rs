@@ -54,6 +54,7 @@ impl NeighbourTable {
         let is_stored = self.entries.contains_key(&ip);
         let mut entry = self.entry(ip);
         let previous = entry.state;
+        let was_repaired = entry.replaced.is_some();
         let (event, mac) = match undecided_frame(ip, previous, seen, view) {
             Some((sender, other)) => (Event::Claim(sender), Some(other)),
             None => {
@@ -97,6 +98,12 @@ impl NeighbourTable {
         };
         entry.record_event(ip, previous, frame, view, now);
         self.store(ip, entry);
+
+        // Without steering, the reply that repaired `ip` has also given rows to idle routers, which
+        // would otherwise resolve the next MAC themselves. A request for the node misses them.
+        if was_repaired && !facts.is_mirrored && matches!(seen, Event::Claim(_)) {
+            self.check_outdated_rows(ip, |_| true, view, now);
+        }
     }
 
     /// Returns the event as the transitions must see it. `mac` is the MAC that the followers use.

@@ -44,6 +44,29 @@ fn routers_beyond_the_meter_follow_an_announcement_and_the_host_keeps_it() {
 }
 
 #[test]
+fn rows_from_a_repair_follow_a_request_for_the_node_at_once_even_if_idle() {
+    let third_mac = mac(103);
+    // Right after the repair, a probe would wait for healing's share of OVN's meter.
+    for pause_ms in [500, 3_000, 200_000] {
+        let mut world = World::with_neighbour(Mode::FanOut, HOST, Host::two_way(OLD_MAC));
+        world.advance_ms(15_000);
+        world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
+        let deadline = world.now.after(3_000);
+        while !world.all_rows_have(HOST, NEW_MAC) {
+            assert!(world.now < deadline, "the move should heal");
+            world.step();
+        }
+        world.streams.clear();
+        world.advance_ms(pause_ms);
+
+        world.hosts.insert(HOST, vec![Host::two_way(third_mac)]);
+        world.receive(HOST, Event::Stray(third_mac, Stray::UnicastNs));
+        world.advance_ms(130);
+        assert!(world.all_rows_have(HOST, third_mac), "after {pause_ms} ms");
+    }
+}
+
+#[test]
 fn announced_mac_that_does_not_reply_is_passed_over() {
     let mut world = healthy(Mode::FanOut, 4, HOST, Host::arp_only(OLD_MAC));
     world.announce_past(&[3], HOST, NEW_MAC);
