@@ -9,7 +9,7 @@
 //! | any | the replaced MAC replies, and may return | kept, with that MAC |
 //! | any | an announcement or a reply carries another MAC | claimed |
 //! | any | a stray frame carries another MAC | probing |
-//! | stale, failed, kept, split | healing starts a check | checking; resolving if a probe would show nothing |
+//! | stale, failed, kept, split; claimed without a mirror | healing starts a check | checking; resolving if a probe would show nothing |
 //! | claimed, moved, kept, split | OVN writes another MAC into the source's row, a second or more later | stale |
 //! | claimed, moved, kept, split | the timer fires, and all rows have the followers' MAC | stale |
 //! | probing | the old MAC replies | kept or split |
