@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use super::inputs::{Event, Path, View};
+use super::inputs::{Announcement, Event, Path, View};
 use crate::{
     base::time::Millis,
     ids::Mac,
@@ -16,6 +16,8 @@ use crate::{
 pub const MISSED_ANNOUNCEMENT_MS: u64 = 10_000;
 /// How long the view may take to show a frame's MAC in the host's entry.
 const HOST_ENTRY_LAG_MS: u64 = 400;
+/// The time that one reading of the counters covers, if it comes a little late.
+const READING_MS: u64 = 2_500;
 
 /// What the table has seen of the frames from which Linux learns without asking. To Linux, a request
 /// for the node is an announcement too.
@@ -62,8 +64,18 @@ impl Announcements {
     /// The last announcement. Without steering, the table gets frames only for some addresses, and
     /// the view has the others.
     pub(super) fn latest(&self, ip: IpAddr, view: &impl View) -> Option<(Mac, Millis)> {
-        let known = view.last_announcement(ip).into_iter().chain(self.last);
-        known.max_by_key(|(_, at)| *at)
+        // A former holder's reply, also to our own probe, must not outrank its successor's announcement.
+        let is_later = |counted: &Announcement| {
+            let error_ms = if counted.is_dated_by_reply {
+                READING_MS
+            } else {
+                0
+            };
+            self.last
+                .is_none_or(|(_, at)| counted.at > at.after(error_ms))
+        };
+        let counted = view.last_announcement(ip).filter(is_later);
+        counted.map(|it| (it.mac, it.at)).or(self.last)
     }
 
     /// The MAC that was announced last, unless Linux would have left that MAC since.

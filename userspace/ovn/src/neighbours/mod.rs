@@ -34,7 +34,7 @@ mod transitions;
 
 pub use self::{
     candidates::MISSED_ANNOUNCEMENT_MS,
-    inputs::{Event, OtherClaim, Path, StaticBinding, Stray, Traffic, Trigger, View},
+    inputs::{Announcement, Event, OtherClaim, Path, StaticBinding, Stray, Traffic, Trigger, View},
     outputs::{Class, Decision, Move, Probe, Rank, Target, Update},
     table::NeighbourTable,
 };

@@ -95,7 +95,12 @@ impl<V: View> Schedule<'_, V> {
         let requested_at = view.other_claim(ip, mac).and_then(|it| it.requested_at);
         let at = at.max(requested_at.unwrap_or_default());
         let claim = view.other_claim(ip, preferred);
-        claim.is_some_and(|claim| claim.mac == mac && claim.at > at)
+        // The replies of two MACs often come in the same millisecond.
+        let is_time_of_reply = view
+            .last_announcement(ip)
+            .is_some_and(|it| it.is_dated_by_reply && it.at == at);
+        let is_later = |claimed_at| claimed_at > at || (claimed_at == at && is_time_of_reply);
+        claim.is_some_and(|claim| claim.mac == mac && is_later(claim.at))
             && entry.last_check.is_none_or(|check| check.at < at)
     }
 

@@ -60,7 +60,7 @@ impl Driver {
                             .and_then(|group| {
                                 self.monitor.last_announcement(group, neighbor.address)
                             })
-                            .map(|(mac, _)| mac);
+                            .map(|announcement| announcement.mac);
                         AnnouncedNeighbor {
                             neighbor,
                             announced_by,

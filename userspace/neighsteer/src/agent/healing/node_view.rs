@@ -9,7 +9,7 @@ use std::{
 
 use neighsteer_ovn::{
     healing::{Assignment, Node, Peers},
-    neighbours::{OtherClaim, Path, StaticBinding, Traffic, View},
+    neighbours::{Announcement, OtherClaim, Path, StaticBinding, Traffic, View},
 };
 
 use super::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership};
@@ -195,7 +195,7 @@ impl View for NodeView<'_> {
         self.evidence.is_used_by_host(ip)
     }
 
-    fn last_announcement(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
+    fn last_announcement(&self, ip: IpAddr) -> Option<Announcement> {
         self.inputs.monitor.last_announcement(self.group, ip)
     }
 

@@ -9,7 +9,7 @@ use std::{
 
 use neighsteer_ovn::{
     healing::{ForeignSource, Repair},
-    neighbours::{MISSED_ANNOUNCEMENT_MS, OtherClaim},
+    neighbours::{Announcement, MISSED_ANNOUNCEMENT_MS, OtherClaim},
 };
 
 use super::{
@@ -44,19 +44,23 @@ impl NeighbourMonitor {
             .flat_map(|bridge| bridge.gateway.host_addresses())
     }
 
-    /// Returns the MAC that has announced `address` last on the gateway VLAN, and when.
+    /// Returns the last announcement of `address` on the gateway VLAN.
     pub(crate) fn last_announcement(
         &self,
         group: &BridgeGroup,
         address: IpAddr,
-    ) -> Option<(Mac, Millis)> {
+    ) -> Option<Announcement> {
         let vlan = group.gateway_vlan.unwrap_or_default();
         let neighbours = &self.bridges.get(&group.bridge)?.neighbours;
         let claims = neighbours.get(VlanAddress { vlan, address })?.claims.iter();
-        let (at, mac) = claims
-            .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)))
-            .max()?;
-        Some((mac, at))
+        let announcements = claims.filter_map(|claim| {
+            Some(Announcement {
+                mac: claim.mac,
+                at: claim.last_announcement()?,
+                is_dated_by_reply: claim.is_announcement_dated_by_reply(),
+            })
+        });
+        announcements.max_by_key(|it| (it.at, it.mac))
     }
 
     /// Returns the addresses on the gateway VLAN that several MACs have claimed, or that a MAC has

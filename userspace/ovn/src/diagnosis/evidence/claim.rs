@@ -25,7 +25,9 @@ pub struct Claim {
     /// kind in the reading that counted the announcement, or of its first frame if that reading
     /// covered a long time.
     pub(super) announced_at: Option<Millis>,
-    /// The same for a request.
+    /// Whether `announced_at` is the time of a reply.
+    is_announcement_dated_by_reply: bool,
+    /// The same as `announced_at`, for a request.
     requested_at: Option<Millis>,
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(super) was_sent_on_uplink: bool,
@@ -66,6 +68,7 @@ impl Claim {
             last_counts: sender.frames,
             new_frames: [requests, replies, announcements],
             announced_at: (announcements > 0).then_some(announced_at),
+            is_announcement_dated_by_reply: sender.last_answer == Some(announced_at),
             requested_at: (requests > 0 && !was_active_before).then_some(sender.last),
             was_sent_on_uplink: sender.port.is_none(),
         }
@@ -103,6 +106,13 @@ impl Claim {
         self.announced_at
     }
 
+    /// Whether [`Self::last_announcement`] is the time of a reply that followed the announcement.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_announcement_dated_by_reply(&self) -> bool {
+        self.is_announcement_dated_by_reply
+    }
+
     /// When this MAC last sent a request, accurate to one reading interval.
     #[doc(hidden)]
     #[must_use]
@@ -135,6 +145,7 @@ impl Claim {
         }
         if announcements > 0 {
             self.announced_at = Some(sender.last);
+            self.is_announcement_dated_by_reply = sender.last_answer == Some(sender.last);
         }
         self.new_frames = increase;
         increase
@@ -148,24 +159,45 @@ mod tests {
     use super::*;
     use crate::ids::Mac;
 
+    fn sender(frames: [u64; 3], last_ms: u64, last_reply_ms: Option<u64>) -> SenderCounts {
+        SenderCounts {
+            place: VlanAddress {
+                vlan: 0,
+                address: Ipv4Addr::new(172, 18, 0, 9).into(),
+            },
+            mac: Mac([2, 0, 0, 0, 0, 9]),
+            is_proxied: false,
+            port: Some("eth0".into()),
+            frames,
+            first: Millis(1_000),
+            last: Millis(last_ms),
+            last_answer: last_reply_ms.map(Millis),
+        }
+    }
+
+    #[test]
+    fn reply_dates_an_announcement_only_if_it_ends_the_same_reading() {
+        let mut claim = Claim::new(&sender([0, 1, 1], 1_500, Some(1_500)), None);
+        assert!(claim.is_announcement_dated_by_reply());
+        for (reading, expected) in [
+            (sender([0, 2, 2], 3_500, Some(3_000)), false),
+            (sender([0, 3, 2], 5_500, Some(5_500)), false),
+            (sender([0, 4, 3], 7_500, Some(7_500)), true),
+            (sender([0, 5, 3], 9_500, Some(9_500)), true),
+        ] {
+            claim.update(&reading);
+            assert_eq!(
+                claim.is_announcement_dated_by_reply(),
+                expected,
+                "{reading:?}"
+            );
+        }
+    }
+
     #[test]
     fn later_requests_do_not_date_an_announcement_from_before_a_restart() {
-        let last_announcement = |frames| {
-            let sender = SenderCounts {
-                place: VlanAddress {
-                    vlan: 0,
-                    address: Ipv4Addr::new(172, 18, 0, 9).into(),
-                },
-                mac: Mac([2, 0, 0, 0, 0, 9]),
-                is_proxied: false,
-                port: Some("eth0".into()),
-                frames,
-                first: Millis(1_000),
-                last: Millis(900_000),
-                last_answer: None,
-            };
-            Claim::new(&sender, None).last_announcement()
-        };
+        let last_announcement =
+            |frames| Claim::new(&sender(frames, 900_000, None), None).last_announcement();
         assert_eq!(last_announcement([30, 0, 1]), Some(Millis(1_000)));
         assert_eq!(last_announcement([0, 0, 2]), Some(Millis(900_000)));
         assert_eq!(last_announcement([30, 0, 0]), None);

@@ -275,6 +275,22 @@ fn host_with_two_working_macs_gets_no_probe_if_the_rows_disagree() {
     assert_eq!(world.frames_in(60_000), []);
 }
 
+#[test]
+fn host_whose_two_macs_reply_together_just_after_its_announcement_gets_no_probe() {
+    let mut world = World::with_neighbour(Mode::FanOut, HOST, Host::two_way(OLD_MAC));
+    let macs = [OLD_MAC, NEW_MAC];
+    world.hosts.insert(HOST, macs.map(Host::two_way).into());
+    world.receive(HOST, Event::Reply(OLD_MAC));
+    world.advance_ms(14_100);
+    world.receive(HOST, Event::Claim(OLD_MAC));
+    world.advance_ms(500);
+    for mac in macs {
+        world.receive(HOST, Event::Reply(mac));
+    }
+    assert!(world.all_rows_have(HOST, NEW_MAC));
+    assert_eq!(world.frames_in(60_000), []);
+}
+
 /// The second NIC hands the packets to the first, which answers them.
 #[test]
 fn host_whose_two_macs_take_turns_gets_at_most_three_probes_a_minute() {
