@@ -256,6 +256,12 @@ impl Generator {
                 networks.insert(HOST_NETWORK);
             }
         }
+        // The host probes an announced MAC 5 s after its ping, and then ignores other replies for 1 s.
+        // The expiry takes 4 s, so the next silent move would race with that probe, in both labs.
+        let is_expiry = |step: &Step| *step == Step::Agent(AgentStep::Expire);
+        if let Some(index) = self.steps.iter().position(is_expiry) {
+            self.steps.insert(index + 1, Step::Wait(3));
+        }
     }
 
     /// Moves a block of several hundred in-use addresses to another host.
