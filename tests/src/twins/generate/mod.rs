@@ -126,6 +126,7 @@ pub fn generate(seed: u64) -> History {
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
     if generator.percent_chance(60) {
         generator.add_host_to_pings();
+        generator.add_host_traffic_before_last_silent_move();
     }
     History {
         threshold: if has_short_threshold {
@@ -255,12 +256,6 @@ impl Generator {
             {
                 networks.insert(HOST_NETWORK);
             }
-        }
-        // The host probes an announced MAC 5 s after its ping, and then ignores other replies for 1 s.
-        // The expiry takes 4 s, so the next silent move would race with that probe, in both labs.
-        let is_expiry = |step: &Step| *step == Step::Agent(AgentStep::Expire);
-        if let Some(index) = self.steps.iter().position(is_expiry) {
-            self.steps.insert(index + 1, Step::Wait(3));
         }
     }
 

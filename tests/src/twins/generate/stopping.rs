@@ -1,7 +1,10 @@
 //! Generates the episodes in which the agent stops steering.
 
 use super::Generator;
-use crate::twins::history::{Address, Agent, AgentStep, FrameKind, Networks, Owner, Step};
+use crate::twins::history::{
+    Address, Agent, AgentStep, FrameKind, HOST_NETWORK, Networks, Owner, Step,
+};
+use crate::twins::hosts::Hosts;
 
 /// Steps that make the agent stop steering. `Pause` is listed twice because it is the only way to
 /// exercise `Resume`.
@@ -16,6 +19,9 @@ const STOP_STEPS: [AgentStep; 9] = [
     AgentStep::SteerOff,
     AgentStep::Cleanup,
 ];
+
+/// Longer than Linux's `delay_first_probe_time` (5 s) and `locktime` (1 s) together.
+const HOST_TRAFFIC_SECONDS: u8 = 7;
 
 impl Generator {
     /// Stops steering permanently. Then, for each address family, resolves a neighbour from a UDN,
@@ -41,6 +47,33 @@ impl Generator {
             self.push(Step::Move(address, Owner::with_defaults(second)));
             self.push(Step::Send(address, second, FrameKind::Announcement));
             self.ping_from(address, all_networks.clone());
+        }
+    }
+
+    /// Makes the host use its ARP entry just before the last silent move of `stop_permanently`.
+    ///
+    /// Linux ignores a new MAC for 1 s after an entry's state has changed, and the first packet to a
+    /// stale entry changes that state. An unused entry turns stale at a random time, so chance would
+    /// decide in which lab the host accepts the reply to the UDN's request.
+    pub(super) fn add_host_traffic_before_last_silent_move(&mut self) {
+        if self.agent == Agent::Running {
+            return;
+        }
+        let is_row_expiry = |step: &Step| matches!(step, Step::ExpireRows(..));
+        let Some(expiry) = self.steps.iter().rposition(is_row_expiry) else {
+            return;
+        };
+        let (earlier, rest) = self.steps.split_at(expiry.saturating_sub(1));
+        let [Step::Move(address, _), _, ping, ..] = rest else {
+            return;
+        };
+        let mut hosts = Hosts::default();
+        for step in earlier {
+            hosts.apply(step);
+        }
+        if ping.has_host_traffic() && !hosts.owners(*address).is_empty() {
+            let traffic = Step::PingFor(*address, [HOST_NETWORK].into(), HOST_TRAFFIC_SECONDS);
+            self.steps.insert(earlier.len(), traffic);
         }
     }
 

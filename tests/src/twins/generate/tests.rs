@@ -44,3 +44,15 @@ fn histories_end_with_unexcused_ping_from_all_networks() {
         assert!(matches!(last, Some(Step::Ping(_, all, _)) if all.len() > history.udns.into()));
     }
 }
+
+#[test]
+fn host_uses_its_entry_before_the_silent_move_that_follows_the_agents_departure() {
+    for seed in [47, 81] {
+        let history = generate(seed).to_string();
+        let (_, after_departure) = history.split_once("agent expire").unwrap();
+        assert!(
+            after_departure.contains("talk a4 host 7; move a4"),
+            "{history}"
+        );
+    }
+}
