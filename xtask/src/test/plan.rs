@@ -63,13 +63,15 @@ pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Invocation> {
         };
         if matches!(tier, Tier::Lab | Tier::Newest) {
             timing_sensitive.extend(TIMING_SENSITIVE.map(|binary| run.split_off([binary])));
-            runs.push(Invocation {
+            let mostly_idle = Invocation {
                 is_mostly_idle: true,
                 ..run.split_off(MOSTLY_IDLE)
-            });
+            };
+            let longest = run.split_off(LONGEST);
+            runs.extend([mostly_idle, run, longest]);
+        } else {
+            runs.push(run);
         }
-        let longest = run.split_off(LONGEST);
-        runs.extend([run, longest]);
     }
     runs.extend(timing_sensitive);
     // Without a selection, cargo would run all tests.
@@ -162,6 +164,14 @@ mod tests {
         assert_eq!(timing_sensitive.target_flags, ["--test=lab_healing"]);
         assert!(idle.is_mostly_idle && !timing_sensitive.is_mostly_idle);
         assert!(timing_sensitive.is_timing_sensitive() && !other.is_timing_sensitive());
+    }
+
+    /// The runner fails a smoke invocation that has run fewer tests than the whole list.
+    #[test]
+    fn all_smoke_tests_run_in_one_invocation() {
+        let targets: Vec<_> = smoke::binaries().into_iter().map(test_target).collect();
+        let [smoke] = plan(&targets, &[Tier::Smoke]).try_into().unwrap();
+        assert_eq!(smoke.target_flags.len(), targets.len());
     }
 
     #[test]
