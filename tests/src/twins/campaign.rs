@@ -325,12 +325,10 @@ impl Twins<'_> {
     /// Both labs play equally often. A rerun only confirms a difference if it does worse than every
     /// baseline run.
     fn confirm(&mut self, first_run: &TwinRun) -> Result<RerunResult> {
-        let may_exceed_meter = |address| first_run.history.may_exceed_meter(address);
-        let (metered, unmetered): (Vec<_>, Vec<_>) = first_run
-            .verdict
-            .differences
-            .iter()
-            .partition(|suspect| suspect.address.is_some_and(may_exceed_meter));
+        let (metered, unmetered): (Vec<_>, Vec<_>) =
+            first_run.verdict.differences.iter().partition(|suspect| {
+                suspect.may_come_from_meter(&first_run.history, &first_run.without_agent)
+            });
         if let Some((difference, run)) = self.confirm_by_rank(&first_run.history, metered)? {
             return Ok(RerunResult::Confirmed(difference, Box::new(run)));
         }

@@ -19,6 +19,7 @@ use super::history::{Address, HOST_NETWORK, History, Step, is_follower};
 use super::limits::LimitTracker;
 use super::pods::{RETRY, TRIES};
 use super::record::{Observation, Record};
+use crate::control_plane::RATE;
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
 /// second.
@@ -57,6 +58,34 @@ impl Difference {
     /// Whether two runs of a history found the same difference, ignoring the measured values.
     pub(super) fn is_same_finding(&self, other: &Self) -> bool {
         self.kind == other.kind && self.address == other.address && self.step == other.step
+    }
+
+    /// Whether OVN's meter may have caused this difference by chance. `without` is the baseline's
+    /// record, so the agent's own requests cannot change the answer.
+    pub(super) fn may_come_from_meter(&self, history: &History, without: &Record) -> bool {
+        let Some(address) = self.address else {
+            return false;
+        };
+        history.may_exceed_meter(address) || self.is_in_arp_burst(address, history, without)
+    }
+
+    /// Whether this network had no row, and pinged with so many others without a row that the
+    /// fanned-out ARP replies exceed the meter. The routers that come last in the fan-out can then
+    /// miss all replies.
+    fn is_in_arp_burst(&self, address: Address, history: &History, without: &Record) -> bool {
+        let (Some(Step::Ping(_, networks, connections)), Some(observation)) =
+            (history.steps.get(self.step), without.steps.get(self.step))
+        else {
+            return false;
+        };
+        let has_no_row =
+            |network: &u8| *network != HOST_NETWORK && !observation.rows.contains_key(network);
+        let routers_without_row = networks.iter().filter(|network| has_no_row(network));
+        let replies = routers_without_row.count() * usize::from(*connections);
+        let routers = usize::from(history.udns) + 1;
+        !address.is_ipv6()
+            && self.network.as_ref().is_some_and(has_no_row)
+            && replies * routers > RATE as usize
     }
 
     /// Returns what this difference is about in one play: the network's lost or late pings in the

@@ -572,3 +572,22 @@ fn limits_of_steering_excuse_neither_the_host_nor_an_agent_that_only_heals() {
     assert_eq!(loss().sent_by_host().verdict(), differs(Kind::Reachability));
     assert_eq!(loss().only_heals().verdict(), differs(Kind::Reachability));
 }
+
+#[test]
+fn only_a_burst_of_arp_replies_can_exceed_the_meter_of_a_small_lab() {
+    for (ping, row, expected) in [
+        ("ping a4 0-3 x2", NO_ROW, true),
+        ("ping a4 0-3 x4", H1, false),
+        ("ping a4 0-3", NO_ROW, false),
+        ("ping a4 0-2,host x2", NO_ROW, false),
+        ("ping a6 0-3 x4", NO_ROW, false),
+    ] {
+        let twins = Twins::parse(&format!("agent start; move a4 h1; move a6 h1; {ping}"));
+        let twins = twins.reply_ms([Some(5), Some(1005)]).only_heals();
+        let twins = twins.follower_row([row, NO_ROW]);
+        let verdict = judge(&twins.history, &twins.without, &twins.with);
+        let [difference] = verdict.differences.try_into().unwrap();
+        let is_metered = difference.may_come_from_meter(&twins.history, &twins.without);
+        assert_eq!(is_metered, expected, "{ping}");
+    }
+}
