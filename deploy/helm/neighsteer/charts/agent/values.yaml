@@ -12,7 +12,7 @@ maxUnavailable: 5%
 nodeSelector: {}
 # Helm does not show who has set a value, so "neighsteer.resources" in templates/_pod.tpl recognises these defaults by their ".0".
 resources:
-  # An agent at rest needs about this much at 500 UDNs: see docs/reference/performance.md#cost-at-rest.
+  # This covers an agent at rest with 500 UDNs: see docs/reference/performance.md#cost-at-rest.
   requests:
     cpu: 10.0m
     memory: 64.0Mi
