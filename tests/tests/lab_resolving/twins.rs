@@ -279,6 +279,15 @@ fn rare_sender_loses_only_its_first_packet_to_a_replaced_server() {
     ]);
 }
 
+/// The steps after the announcement let the agent verify `h4`, and end before that decision expires.
+#[test]
+fn rare_sender_loses_only_its_first_packet_right_after_an_earlier_move() {
+    assert_no_regression(&[
+        "agent start; ping peer6 2; age peer6 0-3; move peer6 h4; send peer6 h4 announcement; \
+         age peer6 1; age peer6 2; age peer6 3; move peer6 h3; age peer6 2; query peer6 2 2",
+    ]);
+}
+
 /// The agent reads the eBPF counters every 2 s, and finds the hung MAC's reply to its own probe there.
 #[test]
 fn static_bindings_do_not_return_to_a_hung_mac() {

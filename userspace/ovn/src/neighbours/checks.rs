@@ -206,16 +206,28 @@ impl NeighbourTable {
             Trigger::Interval => routed_path(ip, mac),
             Trigger::Disagreement => (ip, mac),
         };
-        let idle_ms = now.since(view.traffic(path).unwrap_or_default().sent_at);
+        let traffic = view.traffic(path).unwrap_or_default();
         let is_needed = is_first
-            && (probe.class != Class::Routine || idle_ms <= ROUTINE_IDLE_MS)
+            && (probe.class != Class::Routine || now.since(traffic.sent_at) <= ROUTINE_IDLE_MS)
             && (probe.trigger != Trigger::Disagreement || schedule.preferred_mac(path).is_some())
-            && schedule.allows_check(path)
             && is_check_needed(ip, mac, probe.trigger, view, now);
-        if is_needed {
-            self.start_check(path, probe, view, now);
+        if !is_needed {
+            return false;
         }
-        is_needed && self.entry(ip).state.probed_mac() == Some(mac)
+        if schedule.allows_check(path) {
+            self.start_check(path, probe, view, now);
+            return self.entry(ip).state.probed_mac() == Some(mac);
+        }
+        // A single packet is reported only once, so its probe waits for the state's timer.
+        if let (Trigger::Silence(..), Some(not_before)) = (probe.trigger, entry.timer)
+            && !traffic.is_repeated()
+        {
+            self.updates.push(Update::Probe(Probe {
+                not_before,
+                ..*probe
+            }));
+        }
+        false
     }
 
     /// Returns whether the probe that `state` waits for needs another frame.

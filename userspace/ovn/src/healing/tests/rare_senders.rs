@@ -1,0 +1,81 @@
+//! Tests a network that sends single packets, seconds apart, to a host that has just moved.
+
+use super::{hosts::Stream, *};
+
+const LAST_MAC: Mac = mac(12);
+/// The pause between the packets of the rare sender.
+const PAUSE_MS: u64 = 5_000;
+/// The frames with which the host reports its move to `NEW_MAC`.
+const CLAIMS: [Event; 2] = [
+    Event::Claim(NEW_MAC),
+    Event::Stray(NEW_MAC, Stray::LearntBySource),
+];
+
+/// Returns a steered world without traffic, in which `claim` has just given all routers `NEW_MAC`.
+/// The stream is the rare sender's.
+fn world_after_move(claim: Event, has_static_bindings: bool) -> (World, Stream) {
+    let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
+    if has_static_bindings {
+        let binding = StaticBinding {
+            node_mac: OLD_MAC,
+            mac: OLD_MAC,
+        };
+        world.node.static_bindings.insert(HOST, binding);
+    }
+    world.advance_ms(15_000);
+    let stream = world.streams.pop().unwrap();
+    world.advance_ms(PAUSE_MS);
+
+    world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
+    world.receive(HOST, claim);
+    let deadline = world.now.after(PAUSE_MS);
+    while !world.all_rows_have(HOST, NEW_MAC) {
+        assert!(world.now < deadline, "{claim:?}");
+        world.step();
+    }
+    (world, stream)
+}
+
+/// Calls `check` with a world at each time after each kind of move, and with the name of that case.
+fn for_each_move(check: impl Fn(World, Stream, &str)) {
+    for has_static_bindings in [false, true] {
+        for claim in CLAIMS {
+            for delay_ms in (0..3_000).step_by(100) {
+                let (mut world, stream) = world_after_move(claim, has_static_bindings);
+                world.advance_ms(delay_ms);
+                let case = format!("{delay_ms} ms after {claim:?}, static: {has_static_bindings}");
+                check(world, stream, &case);
+            }
+        }
+    }
+}
+
+#[test]
+fn single_packet_heals_a_silent_move_right_after_another_move() {
+    for_each_move(|mut world, stream, case| {
+        world.hosts.insert(HOST, vec![Host::two_way(LAST_MAC)]);
+        world.send_packet(stream, NEW_MAC);
+        world.advance_ms(PAUSE_MS);
+        assert!(world.all_rows_have(HOST, LAST_MAC), "{case}");
+    });
+}
+
+#[test]
+fn single_packet_right_after_a_move_gets_no_probe_if_it_is_answered() {
+    for_each_move(|mut world, stream, case| {
+        world.send_packet(stream, NEW_MAC);
+        assert_eq!(world.frames_in(60_000), [], "{case}");
+    });
+}
+
+#[test]
+fn single_one_way_packet_right_after_a_move_gets_one_probe() {
+    for_each_move(|mut world, stream, case| {
+        world.hosts.insert(HOST, vec![Host::arp_only(NEW_MAC)]);
+        world.send_packet(stream, NEW_MAC);
+        let mut frames = world.frames_in(60_000);
+        // The replaced MAC has its own probes, in case it was only away.
+        frames.retain(|frame| *frame != Frame::Probe(HOST, OLD_MAC));
+        assert_eq!(frames, [Frame::Probe(HOST, NEW_MAC)], "{case}");
+    });
+}
