@@ -206,9 +206,9 @@ impl NeighbourTable {
             Trigger::Interval => routed_path(ip, mac),
             Trigger::Disagreement => (ip, mac),
         };
-        let traffic = view.traffic(path).unwrap_or_default();
+        let idle_ms = now.since(view.traffic(path).unwrap_or_default().sent_at);
         let is_needed = is_first
-            && (probe.class != Class::Routine || now.since(traffic.sent_at) <= ROUTINE_IDLE_MS)
+            && (probe.class != Class::Routine || idle_ms <= ROUTINE_IDLE_MS)
             && (probe.trigger != Trigger::Disagreement || schedule.preferred_mac(path).is_some())
             && is_check_needed(ip, mac, probe.trigger, view, now);
         if !is_needed {
@@ -218,10 +218,8 @@ impl NeighbourTable {
             self.start_check(path, probe, view, now);
             return self.entry(ip).state.probed_mac() == Some(mac);
         }
-        // A single packet is reported only once, so its probe waits for the state's timer.
-        if let (Trigger::Silence(..), Some(not_before)) = (probe.trigger, entry.timer)
-            && !traffic.is_repeated()
-        {
+        // A rare sender's path is not reported again soon, so its probe waits for the state's timer.
+        if let (Trigger::Silence(..), Some(not_before)) = (probe.trigger, entry.timer) {
             self.updates.push(Update::Probe(Probe {
                 not_before,
                 ..*probe

@@ -61,6 +61,18 @@ fn single_packet_heals_a_silent_move_right_after_another_move() {
 }
 
 #[test]
+fn packet_and_its_quick_retry_heal_a_silent_move_right_after_another_move() {
+    for_each_move(|mut world, stream, case| {
+        world.hosts.insert(HOST, vec![Host::two_way(LAST_MAC)]);
+        world.send_packet(stream, NEW_MAC);
+        world.advance_ms(600);
+        world.send_packet(stream, NEW_MAC);
+        world.advance_ms(PAUSE_MS);
+        assert!(world.all_rows_have(HOST, LAST_MAC), "{case}");
+    });
+}
+
+#[test]
 fn single_packet_right_after_a_move_gets_no_probe_if_it_is_answered() {
     for_each_move(|mut world, stream, case| {
         world.send_packet(stream, NEW_MAC);
