@@ -279,6 +279,14 @@ fn rare_sender_loses_only_its_first_packet_to_a_replaced_server() {
     ]);
 }
 
+#[test]
+fn rare_sender_loses_only_its_first_packet_when_a_server_is_replaced_twice() {
+    assert_no_regression(&[
+        "agent start; move a6 h1; ping a6 0; wait 3; move a6 h2; age a6 1; query a6 1 2; \
+         move a6 h1; send a6 h1 announcement; ping a6 0; wait 3; move a6 h3; age a6 1; query a6 1 2",
+    ]);
+}
+
 /// The steps after the announcement let the agent verify `h4`, and end before that decision expires.
 #[test]
 fn rare_sender_loses_only_its_first_packet_right_after_an_earlier_move() {

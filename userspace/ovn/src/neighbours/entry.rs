@@ -52,7 +52,8 @@ pub(super) struct LastCheck {
     pub(super) destination: IpAddr,
     pub(super) at: Millis,
     pub(super) class: Class,
-    /// Whether a single unanswered packet has started the check.
+    /// Whether a single unanswered packet has started the check, and `mac` has not failed it. Such a
+    /// packet was probably one-way.
     pub(super) follows_one_packet: bool,
     pub(super) candidates: Candidates,
 }
@@ -146,6 +147,12 @@ impl Entry {
         view: &impl View,
         now: Millis,
     ) {
+        if let Some(check) = &mut self.last_check
+            && previous.check().is_some()
+            && self.state.check().is_none()
+        {
+            check.follows_one_packet &= event.sender() == Some(check.mac);
+        }
         match (previous, self.state) {
             (_, State::Moved { old, new }) => {
                 let is_from_reply = self.is_move_from_reply(previous, event);

@@ -123,7 +123,7 @@ impl<V: View> Schedule<'_, V> {
 
     /// Whether a single unanswered packet starts a check, so that a rare sender loses no second one.
     /// With steering, its router may never have resolved the MAC. The packet may be one-way, so a MAC
-    /// that has just replied, or whose last check had the same cause, gets no check.
+    /// that has just replied, or has passed its last check with the same cause, gets no check.
     pub(super) fn checks_first_packet(&self, (_, mac): Path, traffic: &Traffic) -> bool {
         let Self {
             ip,

@@ -91,3 +91,37 @@ fn single_one_way_packet_right_after_a_move_gets_one_probe() {
         assert_eq!(frames, [Frame::Probe(HOST, NEW_MAC)], "{case}");
     });
 }
+
+#[test]
+fn check_that_found_a_mac_dead_does_not_mark_its_traffic_as_one_way() {
+    for_each_move(|mut world, stream, case| {
+        for _ in 0..2 {
+            world.hosts.insert(HOST, vec![Host::two_way(LAST_MAC)]);
+            world.send_packet(stream, NEW_MAC);
+            world.advance_ms(PAUSE_MS);
+            assert!(world.all_rows_have(HOST, LAST_MAC), "{case}");
+
+            world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
+            world.receive(HOST, Event::Claim(NEW_MAC));
+            world.advance_ms(PAUSE_MS);
+            world.send_packet(stream, NEW_MAC);
+            world.advance_ms(PAUSE_MS);
+        }
+    });
+}
+
+#[test]
+fn rare_sender_whose_packets_are_not_all_answered_gets_one_probe() {
+    for_each_move(|mut world, stream, case| {
+        world.sent_frames.clear();
+        for is_peer_silent in [false, true].repeat(6) {
+            world.advance_ms(PAUSE_MS);
+            let stream = Stream {
+                is_peer_silent,
+                ..stream
+            };
+            world.send_packet(stream, NEW_MAC);
+        }
+        assert_eq!(world.frames(), [Frame::Probe(HOST, NEW_MAC)], "{case}");
+    });
+}
