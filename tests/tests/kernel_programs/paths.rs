@@ -1,11 +1,12 @@
 //! Tests the evidence that the tc program collects for healing.
 
-use std::{fs, net::IpAddr};
+use std::{fs, net::IpAddr, time::Duration};
 
 use etherparse::PacketBuilder;
 use neighsteer::datapath::{self, Hook, packet::PacketSocket, paths::Paths};
 use neighsteer_common::{ids::Mac, reachability::TICK_SHIFT};
 use neighsteer_tests::lab::wait_until;
+use nix::time::{ClockId, clock_gettime};
 
 use crate::veth::*;
 
@@ -186,10 +187,13 @@ fn all_arp_and_ndp_frames_that_leave_are_counted_by_family_and_tick() {
     let Some(pair) = VethPair::new() else { return };
     let (uplink, outside) = (PacketSocket::open(UPLINK).unwrap(), sender());
     let paths = attach_and_track(&pair, Some(VLAN));
-    let tick = || u32::try_from(datapath::read::now_ns() >> TICK_SHIFT).unwrap();
+    let tick = |clock| {
+        let now = Duration::from(clock_gettime(clock).unwrap());
+        u32::try_from(now.as_nanos() >> TICK_SHIFT).unwrap()
+    };
     for (node, _) in subnets() {
         assert_eq!(paths.sent_frames(node), []);
-        let first_tick = tick();
+        let first_tick = tick(ClockId::CLOCK_MONOTONIC_COARSE);
         let host = (SENDER_MAC, on_link(node, 9));
         let localnet_pod = ([2, 0, 0, 0, 0, 7], on_link(node, 7));
         let own = (BRIDGE_MAC, node);
@@ -218,9 +222,13 @@ fn all_arp_and_ndp_frames_that_leave_are_counted_by_family_and_tick() {
                 assert_eq!(count_sent(&paths, node), sent, "VLAN {vlan:?}");
             }
         }
-        let period = first_tick..=tick();
+        // Before Linux 5.11, the program reads the precise clock, which is ahead of the coarse one.
+        let period = first_tick..=tick(ClockId::CLOCK_MONOTONIC);
         let ticks = paths.sent_frames(node);
-        assert!(ticks.iter().all(|(tick, _)| period.contains(tick)));
+        assert!(
+            ticks.iter().all(|(tick, _)| period.contains(tick)),
+            "{ticks:?} are not all in {period:?}"
+        );
 
         // A hairpinned reply looks to the program like this frame.
         outside.send(&neighbour_frame(own, host, false)).unwrap();
