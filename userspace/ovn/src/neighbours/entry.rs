@@ -102,6 +102,11 @@ impl Entry {
         self.timer.into_iter().chain(replaced_due).min()
     }
 
+    pub(super) fn expects_replies(&self, now: Millis) -> bool {
+        self.requested_at
+            .is_some_and(|at| now.since(at) < REPLY_WINDOW_MS)
+    }
+
     /// The candidates of the last check.
     pub(super) fn candidates(&self) -> Candidates {
         self.last_check

@@ -123,11 +123,8 @@ impl NeighbourTable {
             }
             _ => event,
         };
-        let is_requested = entry
-            .requested_at
-            .is_some_and(|at| now.since(at) < REPLY_WINDOW_MS);
         let (sender, frame) = match event {
-            Event::Reply(sender) if is_requested => (sender, Stray::Reply),
+            Event::Reply(sender) if entry.expects_replies(now) => (sender, Stray::Reply),
             Event::Stray(sender, frame) => (sender, frame),
             _ => return event,
         };
@@ -310,6 +307,19 @@ impl NeighbourTable {
         entry.requested_at = Some(now);
         entry.keep_until(now.after(REPLY_WINDOW_MS));
         self.store(ip, entry);
+    }
+
+    /// Whether a reply for `ip` counts as one to a request of [`Self::expect_replies`].
+    pub(crate) fn expects_replies(&self, ip: IpAddr, now: Millis) -> bool {
+        self.entry(ip).expects_replies(now)
+    }
+
+    /// Returns the MAC whose stray reply has caused the running probe, if any.
+    pub(crate) fn stray_replier(&self, ip: IpAddr) -> Option<Mac> {
+        match self.entry(ip).state {
+            State::Probing { rival, .. } if rival.frame == Stray::Reply => Some(rival.mac),
+            _ => None,
+        }
     }
 
     /// Returns the MAC that the host must keep for `ip`: the announced one, or else its own.

@@ -127,6 +127,19 @@ fn proxy_that_replies_to_a_follower_does_not_keep_the_host() {
 }
 
 #[test]
+fn host_gets_its_mac_back_although_the_view_shows_a_stray_reply_late() {
+    let holder = Host::arp_only(OLD_MAC).with_delay(30);
+    let mut world = healthy(Mode::Steering, 4, HOST, holder);
+    let reply = Event::Reply(PROXY_MAC);
+    world.healer.expect_replies(HOST, world.now);
+    world.healer.on_event(HOST, reply, &world.node, world.now);
+    assert_eq!(world.frames_in(10), [Frame::Probe(HOST, OLD_MAC)]);
+    world.node.deliver_to_host(HOST, reply, world.now);
+    world.advance_ms(300);
+    world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, OLD_MAC)));
+}
+
+#[test]
 fn former_holder_does_not_keep_an_address_that_the_host_has_resolved_again() {
     for mode in MODES {
         let mut world = healthy(mode, 4, HOST, Host::arp_only(OLD_MAC));
