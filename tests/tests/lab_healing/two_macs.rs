@@ -46,8 +46,11 @@ fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
     moved.bring_former_holder_back();
     // Only a follower gets no replies that refresh its row.
     if mode_flag == "--steer" {
-        moved_virtual.keep_sending_until(Duration::from_secs(2));
-        moved_virtual.probe_as_router(Network(1));
+        // The agent answers a probe itself for 5 s after a reply, so one of two may miss the wire.
+        for age in [2, 8].map(Duration::from_secs) {
+            moved_virtual.keep_sending_until(age);
+            moved_virtual.probe_as_router(Network(1));
+        }
     }
     let cases = [
         missed,

@@ -15,7 +15,7 @@ use crate::{
 /// How long an announcement counts although no router has learnt from it.
 pub const MISSED_ANNOUNCEMENT_MS: u64 = 10_000;
 /// How long the view may take to show a frame's MAC in the host's entry.
-const HOST_ENTRY_LAG_MS: u64 = 400;
+pub(super) const HOST_ENTRY_LAG_MS: u64 = 400;
 /// The time that one reading of the counters covers, if it comes a little late.
 const READING_MS: u64 = 2_500;
 

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::{
-    candidates::{Announcements, Candidates},
+    candidates::{Announcements, Candidates, HOST_ENTRY_LAG_MS},
     inputs::{Event, Stray, View},
     outputs::{Class, REPLY_WINDOW_MS},
     replaced::{Replaced, SHORT_ABSENCE_MS},
@@ -135,11 +135,18 @@ impl Entry {
     /// The MAC in the host's entry, unless a stray reply has just put it there.
     pub(super) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
         let mac = self.announcements.host_mac(ip, view, now)?;
-        let is_stray_reply = matches!(
-            self.state,
-            State::Probing { rival, .. }
-                if rival.mac == mac && rival.frame <= Stray::EarlierReply
-        );
+        let rival = match self.state {
+            State::Probing { rival, .. } => Some(rival),
+            // The host gets its MAC back only after the rejection, and the view shows that later still.
+            State::Kept { rival, .. }
+            | State::Checking {
+                pinned: Some((_, rival)),
+                ..
+            } if now.since(rival.at) < REPLY_WINDOW_MS + HOST_ENTRY_LAG_MS => Some(rival),
+            _ => None,
+        };
+        let is_stray_reply =
+            rival.is_some_and(|rival| rival.mac == mac && rival.frame <= Stray::EarlierReply);
         (!is_stray_reply || self.announcements.last_sender() == Some(mac)).then_some(mac)
     }
 

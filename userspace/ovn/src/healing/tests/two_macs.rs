@@ -140,6 +140,25 @@ fn host_gets_its_mac_back_although_the_view_shows_a_stray_reply_late() {
 }
 
 #[test]
+fn host_gets_its_mac_back_after_a_repeated_stray_reply() {
+    for pause_ms in (0..4_000).step_by(50) {
+        let mut world = healthy(Mode::Steering, 4, HOST, Host::arp_only(OLD_MAC));
+        world
+            .hosts
+            .insert(HOST, [OLD_MAC, PROXY_MAC].map(Host::arp_only).into());
+        for ms in [pause_ms, 500] {
+            world.healer.expect_replies(HOST, world.now);
+            world.receive(HOST, Event::Reply(PROXY_MAC));
+            world.receive(HOST, Event::Reply(OLD_MAC));
+            world.advance_ms(ms);
+        }
+        world.advance_and_watch(60_000, |world| {
+            assert!(world.all_have(HOST, OLD_MAC), "after {pause_ms} ms");
+        });
+    }
+}
+
+#[test]
 fn former_holder_does_not_keep_an_address_that_the_host_has_resolved_again() {
     for mode in MODES {
         let mut world = healthy(mode, 4, HOST, Host::arp_only(OLD_MAC));
@@ -158,19 +177,26 @@ fn former_holder_does_not_keep_an_address_that_the_host_has_resolved_again() {
     }
 }
 
+/// The reply is in the host's entry for a moment, and a check can start at any time.
 #[test]
 fn former_holder_gains_nothing_by_its_reply_to_the_probe_of_a_follower() {
     for repliers in [[OLD_MAC, NEW_MAC], [NEW_MAC, OLD_MAC]] {
-        let mut world = healthy(Mode::Steering, 4, HOST, Host::arp_only(NEW_MAC));
-        world
+        let mut before = healthy(Mode::Steering, 4, HOST, Host::arp_only(NEW_MAC));
+        before
             .hosts
             .insert(HOST, repliers.map(Host::arp_only).into());
-        world.healer.expect_replies(HOST, world.now);
-        for mac in repliers {
-            world.receive(HOST, Event::Reply(mac));
+        for _ in 0..1_100 {
+            before.advance_ms(30);
+            let mut world = before.clone();
+            world.healer.expect_replies(HOST, world.now);
+            for mac in repliers {
+                world.receive(HOST, Event::Reply(mac));
+            }
+            world.advance_ms(500);
+            world.advance_and_watch(60_000, |world| {
+                assert!(world.all_have(HOST, NEW_MAC), "at {:?}", before.now);
+            });
         }
-        world.advance_ms(500);
-        world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, NEW_MAC)));
     }
 }
 
