@@ -174,7 +174,7 @@ impl Report {
             .filter(|(router, ip, only_unicast)| {
                 let port = &router.external_port;
                 mirror.is_extra_request(port, *ip)
-                    || (!only_unicast && mirror.mac_shared_with_source(port, *ip).is_some())
+                    || (!only_unicast && mirror.has_current_row(port, *ip))
             })
             .map(|(_, ip, _)| ip)
             .collect()

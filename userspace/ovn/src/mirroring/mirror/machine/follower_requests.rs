@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::Mirror;
-use crate::{base::time::Now, ids::Mac, mirroring::mirror::row_key::Key};
+use crate::{base::time::Now, ids::Mac, mirroring::mirror::row_key::Key, neighbours::Decision};
 
 /// If the router's row is older than this, its ARP request or NS is treated as OVN probing a known
 /// neighbour.
@@ -67,13 +67,23 @@ impl Mirror {
         })
     }
 
-    /// Returns the MAC that both the source and the follower on `port` have for `ip`, if any.
-    /// An undecided address has none, because any reply may decide it.
-    pub(crate) fn mac_shared_with_source(&self, port: &str, ip: IpAddr) -> Option<Mac> {
-        let slot = self.table.slot_of(port)?;
-        let mac = self.table.source_binding(ip)?.mac;
-        let row = self.table.follower_row(Key { ip, slot }, mac)?;
-        (row.mac == Some(mac) && !self.is_undecided(ip)).then_some(mac)
+    /// Whether the follower on `port` has the source's MAC for `ip`, or the MAC that the followers
+    /// keep against the source's. An undecided address has neither, because any reply may decide it.
+    pub(crate) fn has_current_row(&self, port: &str, ip: IpAddr) -> bool {
+        let (Some(slot), Some(source)) = (self.table.slot_of(port), self.table.source_binding(ip))
+        else {
+            return false;
+        };
+        let has_mac = |mac| {
+            let row = self.table.follower_row(Key { ip, slot }, mac);
+            row.is_some_and(|row| row.mac == Some(mac))
+        };
+        // A busy agent can see a reply in the source's row before it sees the request.
+        let kept_mac = match self.decision(ip) {
+            Some(Decision::Pending(mac) | Decision::Keep(mac)) => Some(mac),
+            _ => None,
+        };
+        (has_mac(source.mac) || kept_mac.is_some_and(has_mac)) && !self.is_undecided(ip)
     }
 
     /// Drains the neighbours whose source binding was added or changed while a follower was

@@ -75,7 +75,27 @@ fn follower_without_a_row_resolves_an_undecided_address_itself() {
 fn replies_to_followers_are_not_checked_against_the_sources_mac() {
     let harness = start_after_failover(members_in_auto_mode);
     assert!(!harness.mirror.is_extra_request("rowless", ip()));
-    assert_eq!(harness.mirror.mac_shared_with_source("a", ip()), None);
+    assert!(!harness.mirror.has_current_row("a", ip()));
+}
+
+#[test]
+fn kept_row_stays_current_if_a_reply_reaches_the_sources_row_before_its_request_is_seen() {
+    let split = Decision::Split {
+        followers: MAC_A,
+        source: MAC_B,
+    };
+    for (decision, is_current) in [
+        (Decision::Keep(MAC_A), true),
+        (Decision::Pending(MAC_A), true),
+        (split, false),
+    ] {
+        let mut harness = start_with_equal_rows();
+        harness.learn("a", IP, MAC_A);
+        harness.mirror.follow(ip(), Some(decision), harness.now);
+        harness.learn("src", IP, MAC_B);
+        let found = harness.mirror.has_current_row("a", ip());
+        assert_eq!(found, is_current, "{decision:?}");
+    }
 }
 
 #[test]
