@@ -53,6 +53,17 @@ impl Announcements {
         self.last.map(|(mac, _)| mac)
     }
 
+    /// The last sender, unless it has failed to reply since.
+    pub(super) fn live_sender(&self) -> Option<Mac> {
+        let (mac, at) = self.last?;
+        (!self.has_timed_out(mac, at)).then_some(mac)
+    }
+
+    fn has_timed_out(&self, mac: Mac, since: Millis) -> bool {
+        self.timed_out
+            .is_some_and(|(silent, at)| silent == mac && at >= since)
+    }
+
     /// The MAC in the host's entry. The view lags behind a frame.
     pub(super) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
         match self.last {
@@ -81,9 +92,7 @@ impl Announcements {
     /// The MAC that was announced last, unless Linux would have left that MAC since.
     pub(super) fn announced(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
         let (mac, at) = self.latest(ip, view)?;
-        let has_timed_out = self
-            .timed_out
-            .is_some_and(|(silent, later)| silent == mac && later >= at);
+        let has_timed_out = self.has_timed_out(mac, at);
         let has_host_left = view
             .host_entry(ip)
             .is_some_and(|(host_mac, later)| host_mac != mac && later > at);

@@ -147,7 +147,7 @@ impl Entry {
         };
         let is_stray_reply =
             rival.is_some_and(|rival| rival.mac == mac && rival.frame <= Stray::EarlierReply);
-        (!is_stray_reply || self.announcements.last_sender() == Some(mac)).then_some(mac)
+        (!is_stray_reply || self.announcements.live_sender() == Some(mac)).then_some(mac)
     }
 
     /// Updates the records after `event` has led from `previous` to the current state.

@@ -329,9 +329,9 @@ impl NeighbourTable {
         announced.or_else(|| entry.host_mac(ip, view, now))
     }
 
-    /// Whether `mac` has sent the last announcement or request for `ip`.
-    pub(crate) fn is_last_sender(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.entry(ip).announcements.last_sender() == Some(mac)
+    /// Whether `mac` has sent the last announcement or request for `ip`, and has not timed out since.
+    pub(crate) fn is_live_sender(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.entry(ip).announcements.live_sender() == Some(mac)
     }
 
     /// Forgets everything about `ip`, because its Node object has changed.

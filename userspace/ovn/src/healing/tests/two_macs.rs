@@ -16,6 +16,12 @@ impl World {
         self.all_rows_have(ip, mac) && self.node.host_mac(ip) == Some(mac)
     }
 
+    /// Sends a follower's request to all hosts, which exists only because of steering.
+    fn request_as_follower(&mut self, ip: IpAddr) {
+        self.healer.expect_replies(ip, self.now);
+        self.request(ip, Mac::BROADCAST);
+    }
+
     /// Sets the old and the new machine, and lets the new one announce `ip`.
     fn announce_new_mac(&mut self, ip: IpAddr, old: fn(Mac) -> Host, new: fn(Mac) -> Host) {
         self.hosts
@@ -197,6 +203,23 @@ fn former_holder_gains_nothing_by_its_reply_to_the_probe_of_a_follower() {
                 assert!(world.all_have(HOST, NEW_MAC), "at {:?}", before.now);
             });
         }
+    }
+}
+
+#[test]
+fn former_holder_gains_nothing_by_a_request_from_before_it_failed() {
+    for ip in [HOST, GATEWAY] {
+        let mut world = healthy(Mode::Steering, 4, ip, Host::arp_only(OLD_MAC));
+        world.receive(ip, Event::Stray(OLD_MAC, Stray::LearntBySource));
+        let successor = Host::arp_only(NEW_MAC).with_delay(20);
+        world.hosts.insert(ip, vec![successor]);
+        world.advance_ms(65_000);
+        world
+            .hosts
+            .insert(ip, vec![Host::arp_only(OLD_MAC), successor]);
+        world.request_as_follower(ip);
+        world.advance_ms(500);
+        world.advance_and_watch(60_000, |world| assert!(world.all_have(ip, NEW_MAC), "{ip}"));
     }
 }
 
