@@ -145,8 +145,12 @@ impl Entry {
             } if now.since(rival.at) < REPLY_WINDOW_MS + HOST_ENTRY_LAG_MS => Some(rival),
             _ => None,
         };
-        let is_stray_reply =
-            rival.is_some_and(|rival| rival.mac == mac && rival.frame <= Stray::EarlierReply);
+        // The state names only one of several repliers.
+        let has_just_changed = view
+            .host_entry(ip)
+            .is_some_and(|(_, at)| now.since(at) < HOST_ENTRY_LAG_MS);
+        let is_stray_reply = (has_just_changed && self.expects_replies(now))
+            || rival.is_some_and(|rival| rival.mac == mac && rival.frame <= Stray::EarlierReply);
         (!is_stray_reply || self.announcements.live_sender() == Some(mac)).then_some(mac)
     }
 

@@ -133,6 +133,17 @@ fn proxy_that_replies_to_a_follower_does_not_keep_the_host() {
 }
 
 #[test]
+fn first_of_two_proxies_that_reply_to_a_follower_does_not_keep_the_host() {
+    let holder = Host::arp_only(OLD_MAC).with_delay(20);
+    let mut world = healthy(Mode::Steering, 4, HOST, holder);
+    let [first, second] = [PROXY_MAC, mac(12)].map(Host::arp_only);
+    world.hosts.insert(HOST, vec![first, second, holder]);
+    world.request_as_follower(HOST);
+    world.advance_ms(500);
+    world.advance_and_watch(60_000, |world| assert!(world.all_have(HOST, OLD_MAC)));
+}
+
+#[test]
 fn host_gets_its_mac_back_although_the_view_shows_a_stray_reply_late() {
     let holder = Host::arp_only(OLD_MAC).with_delay(30);
     let mut world = healthy(Mode::Steering, 4, HOST, holder);
