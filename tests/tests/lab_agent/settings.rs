@@ -127,6 +127,30 @@ fn signals_during_reload_are_neither_lost_nor_fatal() {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
+#[test]
+fn no_thread_can_take_a_signal_that_a_reload_would_then_lose() {
+    let rig = Rig::with_udns(1);
+    let agent = rig.steering_agent();
+    let signals = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM];
+    let expected: u64 = signals.iter().map(|&signal| 1 << (signal as u64 - 1)).sum();
+
+    let mut checked = 0;
+    for thread in fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap() {
+        // A thread of the blocking pool can end at any time, and then shows no signals.
+        let status = fs::read_to_string(thread.unwrap().path().join("status")).unwrap_or_default();
+        if status.is_empty() || status.contains("Threads:\t0\n") {
+            continue;
+        }
+        let blocked = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigBlk:\t"));
+        let blocked = u64::from_str_radix(blocked.unwrap(), 16).unwrap();
+        assert_eq!(blocked & expected, expected, "{status}");
+        checked += 1;
+    }
+    assert!(checked > 1, "only {checked} threads were checked");
+}
+
 // Empty inputs for `config_show`.
 const NO_FLAGS: &str = "";
 const NO_VARIABLES: &str = "";

@@ -4,6 +4,7 @@
 pub(crate) mod dry_run;
 mod handover;
 mod process;
+mod signals;
 
 use std::path::Path;
 

@@ -1,27 +1,15 @@
 //! Manages the agent's process lifecycle: it exits on SIGTERM or SIGINT, and re-executes itself on
 //! SIGHUP or after a handover.
 
-use std::{
-    cell::Cell,
-    io,
-    os::unix::process::CommandExt as _,
-    path::Path,
-    pin::pin,
-    process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{cell::Cell, os::unix::process::CommandExt as _, path::Path, pin::pin, process::Command};
 
 use anyhow::Context as _;
 use clap::FromArgMatches as _;
-use nix::sys::signal::{SigSet, Signal};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
     dry_run,
     handover::{Handover, STANDBY_VARIABLE},
+    signals::Signals,
 };
 use crate::{
     agent::{
@@ -32,7 +20,6 @@ use crate::{
         args::{agent::AgentSettings, parse::parse},
         commands::why,
         output::log,
-        signals,
     },
 };
 
@@ -44,30 +31,19 @@ pub(super) async fn run(
     waits_for_lock: bool,
     command: &clap::Command,
 ) -> anyhow::Result<()> {
-    let terminated = signals::termination()?;
-    let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    // SIGTERM or SIGINT may arrive after the agent has stopped for a reload.
-    let shutting_down = Arc::new(AtomicBool::new(false));
-    for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        signal_hook::flag::register(signal as i32, Arc::clone(&shutting_down))
-            .context("cannot catch SIGTERM and SIGINT")?;
-    }
-    // After a reload, the signals are still blocked; see `restart`.
-    handled_signals()
-        .thread_unblock()
-        .context("cannot catch signals")?;
+    let signals = Signals::block().context("cannot catch signals")?;
 
     // `reload` checks the settings on each SIGHUP, and completes once they are valid.
     let old_config = config.clone();
     let should_restart = Cell::new(false);
     let reload = async {
         loop {
-            hangup.recv().await;
+            signals.hangup().await?;
             reload::record_start();
             let Err(error) = check_settings(&old_config, command).await else {
                 tracing::info!("restarting with the current settings");
                 should_restart.set(true);
-                return;
+                return Ok(());
             };
             let error = agent::format_error_chain(&*error);
             reload::record_refusal(error.clone());
@@ -75,10 +51,13 @@ pub(super) async fn run(
         }
     };
     let stop = async {
-        tokio::select! {
-            () = terminated => {}
-            () = reload => {}
+        let result = tokio::select! {
+            result = signals.termination() => result,
+            result = reload => result,
             never = log::report_dropped_lines() => match never {},
+        };
+        if let Err(error) = result {
+            tracing::error!(%error, "cannot wait for signals; stopping");
         }
     };
 
@@ -89,7 +68,8 @@ pub(super) async fn run(
     // reserves the node lock for the restarted process.
     let lock_request = Cell::new(None);
 
-    let will_restart = || should_restart.get() && !shutting_down.load(Ordering::SeqCst);
+    // SIGTERM or SIGINT may arrive after the agent has stopped for a reload.
+    let will_restart = || should_restart.get() && !signals.is_terminated();
     // If another agent follows this one, our flows are left in place for it.
     let has_successor = || should_stand_by.get() || will_restart();
     // `why::run_passive` is the handler for the HTTP endpoint `/why`.
@@ -143,7 +123,7 @@ pub(super) async fn run(
     };
     watchdog::task("running the main loop", run_agent).await?;
 
-    if should_restart.get() || should_stand_by.get() {
+    if (should_restart.get() || should_stand_by.get()) && !signals.is_terminated() {
         // Entering standby also requires an `exec`, so that none of our threads can keep writing.
         let mut command = current_command_line();
         if let Some(lock_request) = lock_request.take() {
@@ -155,7 +135,8 @@ pub(super) async fn run(
         } else {
             command.env_remove(STANDBY_VARIABLE);
         }
-        restart(&mut command, &shutting_down).context("cannot restart")?;
+        // `exec` keeps the PID and any pending signal, and the eBPF programs keep running.
+        return Err(command.exec()).context("cannot restart");
     }
     Ok(())
 }
@@ -165,36 +146,11 @@ fn is_lock_conflict(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(LockError::Held { .. }))
 }
 
-/// The signals that the agent acts on.
-fn handled_signals() -> SigSet {
-    [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM]
-        .into_iter()
-        .collect()
-}
-
 fn current_command_line() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new(arguments.next().unwrap_or_default());
     command.args(arguments);
     command
-}
-
-/// Replaces this process using `exec`, unless SIGTERM or SIGINT has arrived. The PID is preserved,
-/// signals stay blocked until the new handlers are installed, and the eBPF programs keep running.
-fn restart(command: &mut Command, shutting_down: &AtomicBool) -> io::Result<()> {
-    // Signals are only blocked on this thread. If another thread handled one by setting the flag,
-    // `exec` would lose it, so exit immediately instead.
-    for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        let exit_code = 0;
-        let always = Arc::new(AtomicBool::new(true));
-        signal_hook::flag::register_conditional_shutdown(signal as i32, exit_code, always)?;
-    }
-    handled_signals().thread_block()?;
-    if shutting_down.load(Ordering::SeqCst) {
-        Ok(())
-    } else {
-        Err(command.exec())
-    }
 }
 
 /// Checks that an agent with the reloaded settings could replace the one started with `old_config`.
