@@ -57,16 +57,20 @@ fn addresses_that_leave_one_mac_together_heal_within_forty_seconds() {
 
 #[test]
 fn many_moves_without_steering_use_a_third_of_the_meter() {
-    let hosts = 100..150;
-    let mut world = World::with_routers(Mode::FanOut, 21);
-    world.add_hosts(hosts.clone(), Host::two_way);
-    world.advance_ms(5_000);
-    world
-        .hosts
-        .extend(hosts.map(|host| (ip(host), vec![Host::two_way(mac(host + 1_000))])));
-    world.advance_ms(200_000);
-    assert_eq!(world.repairs.len(), 50);
-    assert!(world.most_metered_in_ten_seconds() <= 83);
+    for reads_rows_first in [false, true] {
+        let hosts = 100..150;
+        let mut world = World::with_routers(Mode::FanOut, 21);
+        world.reads_rows_first = reads_rows_first;
+        world.add_hosts(hosts.clone(), Host::two_way);
+        world.advance_ms(5_000);
+        world
+            .hosts
+            .extend(hosts.map(|host| (ip(host), vec![Host::two_way(mac(host + 1_000))])));
+        world.advance_ms(200_000);
+        assert_eq!(world.repairs.len(), 50, "rows first: {reads_rows_first}");
+        let most = world.most_metered_in_ten_seconds();
+        assert!(most <= 83, "{most} packets, rows first: {reads_rows_first}");
+    }
 }
 
 #[test]
