@@ -22,6 +22,9 @@ use neighsteer_tests::{
 /// The kernel draws its reachable time between a half and one and a half of this.
 const BASE_REACHABLE_MS: u64 = 4_000;
 const PACKET_INTERVAL_MS: u64 = 200;
+/// The traffic between two samples. A client with so many addresses takes four times as long for it,
+/// and long samples would delay the second step until the kernel's first probe, at 5 s.
+const SAMPLE_TRAFFIC: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_secs(3);
 /// Enough time to leave a dead MAC: the reachable time, the delay, and three probes.
 const LAST_PAUSE: Duration = Duration::from_secs(16);
@@ -185,7 +188,7 @@ fn model_of_linux_has_the_macs_of_the_real_kernel() {
 
         let (step_ms, end) = (elapsed_ms(), Instant::now() + pause);
         while Instant::now() < end {
-            client.keep_sending_for(Duration::from_millis(500));
+            client.keep_sending_for(SAMPLE_TRAFFIC);
             samples.push((elapsed_ms(), read_entries(&host)));
         }
         step_ms
