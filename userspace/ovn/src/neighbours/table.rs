@@ -61,7 +61,9 @@ impl NeighbourTable {
                 let mac = match (previous, previous.decision()) {
                     (_, Some(decision)) => Some(decision.follower_mac()),
                     (State::Reachable { mac, .. }, None) => Some(mac),
-                    (_, None) => view.row_mac(ip, seen.sender()),
+                    (_, None) => view
+                        .row_mac(ip, seen.sender())
+                        .or_else(|| mac_before_reply(ip, previous, seen, view)),
                 };
                 (self.classify(ip, &entry, seen, mac, view, now), mac)
             }
@@ -396,6 +398,14 @@ impl NeighbourTable {
                 _ => None,
             })
     }
+}
+
+/// Returns the MAC under check, if the rows have the replier's instead. The agent can read the rows
+/// that a reply has changed before it reads the reply.
+fn mac_before_reply(ip: IpAddr, state: State, seen: Event, view: &impl View) -> Option<Mac> {
+    let (old, _) = state.check()?;
+    let replier = seen.replier()?;
+    (replier != old && view.macs_in_use(ip).contains(&replier)).then_some(old)
 }
 
 /// Returns the sender of an announcement or a reply that decides between rows which the mirror has left alone, and

@@ -6,6 +6,13 @@ use super::*;
 /// Three unicast probes, followed by one request to all hosts.
 const FRAMES_PER_ATTEMPT: usize = 4;
 
+/// Each mode, and whether the agent reads a reply's rows before the reply.
+const MODES_AND_ORDERS: [(Mode, bool); 3] = [
+    (Mode::FanOut, false),
+    (Mode::FanOut, true),
+    (Mode::Steering, false),
+];
+
 #[test]
 fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
     for (mode, ip) in MODES
@@ -247,9 +254,10 @@ fn late_proxy_does_not_displace_new_mac() {
 
 #[test]
 fn restarted_host_reclaims_address_from_proxy() {
-    for mode in MODES {
+    for (mode, reads_rows_first) in MODES_AND_ORDERS {
         for down_ms in [5_000, 30_000, 200_000] {
             let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
+            world.reads_rows_first = reads_rows_first;
             world.advance_ms(5_000);
             world.hosts.insert(HOST, vec![Host::arp_only(PROXY_MAC)]);
             world.advance_ms(down_ms);
@@ -413,7 +421,7 @@ fn interrupted_checks_of_slow_host_are_limited_too() {
 
 #[test]
 fn host_reclaims_address_from_proxy_after_idle_period() {
-    for mode in MODES {
+    for (mode, reads_rows_first) in MODES_AND_ORDERS {
         let ignores_unicast = Host::two_way(OLD_MAC).ignoring_unicast();
         for host in [
             Host::two_way(OLD_MAC),
@@ -422,6 +430,7 @@ fn host_reclaims_address_from_proxy_after_idle_period() {
         ] {
             let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
             let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
+            world.reads_rows_first = reads_rows_first;
             world.advance_ms(5_000);
             world.hosts.insert(HOST, vec![proxy]);
             world.advance_ms(10_000);
