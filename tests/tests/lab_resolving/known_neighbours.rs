@@ -267,6 +267,37 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
     }
 }
 
+/// After a stall, the agent gets the proxy's reply and the source's new row at once, in any order.
+pub fn known_neighbours_keep_mac_if_proxy_replies_while_agent_stalls(version: OvnVersion) {
+    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
+    let (first, second) = (Network(1), Network(2));
+    let agent = rig.steering_agent_with(&[&STEER[..], &["--mirror=asked"]].concat());
+    rig.wait_for_lease();
+    let hosts: Vec<_> = (1..=8)
+        .flat_map(|number| add_and_ping_hosts(&rig, number))
+        .collect();
+    thread::sleep(CACHED_REPLY_EXPIRY);
+
+    for host in hosts {
+        let wait_for_source = |mac| {
+            eventually(format_args!("the source to have {mac} for {host}"), || {
+                let has_mac = has_mac(&rig, Network::DEFAULT, host, mac);
+                has_mac.then_some(()).ok_or("it has another MAC")
+            });
+        };
+        rig.ping(second, host);
+        agent.signal(Signal::SIGSTOP).unwrap();
+        rig.lab
+            .send_from_outside(&[reply(OTHER_MAC, host)], Duration::ZERO)
+            .unwrap();
+        wait_for_source(OTHER_MAC);
+        agent.signal(Signal::SIGCONT).unwrap();
+        wait_for_source(GATEWAY_MAC);
+        assert!(has_mac(&rig, first, host, GATEWAY_MAC), "{host}");
+        rig.ping(first, host);
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Delivery {
     /// A broadcast ARP request or a multicast NS.

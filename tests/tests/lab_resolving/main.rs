@@ -34,6 +34,7 @@ on_both_versions! {
     known_neighbours_are_reachable_on_first_attempt,
     known_neighbours_are_reachable_from_24_networks_at_once,
     known_neighbours_stay_reachable_despite_proxy_replies,
+    known_neighbours_keep_mac_if_proxy_replies_while_agent_stalls,
     known_neighbours_ignore_stray_requests_unless_old_mac_is_dead,
     known_neighbours_keep_mac_while_vswitchd_stalls,
     concurrent_connections_share_one_request_without_retries,

@@ -316,6 +316,14 @@ impl NeighbourTable {
         self.entry(ip).expects_replies(now)
     }
 
+    /// Whether a reply for `ip` would be a stray one, and none has led to a probe or a decision.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expects_first_stray_reply(&self, ip: IpAddr, now: Millis) -> bool {
+        let entry = self.entry(ip);
+        entry.state == State::Stale && entry.expects_replies(now)
+    }
+
     /// Returns the MAC whose stray reply has caused the running probe, if any.
     pub(crate) fn stray_replier(&self, ip: IpAddr) -> Option<Mac> {
         match self.entry(ip).state {

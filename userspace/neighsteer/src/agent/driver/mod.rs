@@ -86,6 +86,8 @@ struct Driver {
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
     event_reporter: Option<Reporter>,
     resolvers: Resolvers,
+    /// The earliest time at which a database update may wait for a resolver's report again.
+    next_report_wait_at: tokio::time::Instant,
     redirector: Redirector,
     healers: Healers,
     repair_log: RepairLog,
@@ -139,11 +141,7 @@ impl Driver {
                 // starve the others.
                 event = self.databases.next() => {
                     let (database, event) = event?;
-                    // One ARP or NDP frame can cause both a resolver report and a new
-                    // `MAC_Binding` row. The report must be handled first.
-                    if let Some(report) = self.resolvers.try_next() {
-                        self.on_resolver_event(report);
-                    }
+                    self.handle_reports_before(&event).await;
                     self.on_database_event(database, event);
                     self.update_redirects();
                 }

@@ -278,6 +278,7 @@ pub(crate) async fn run_with(
         monitor,
         event_reporter,
         resolvers,
+        next_report_wait_at: tokio::time::Instant::now(),
         redirector,
         healers,
         repair_log: RepairLog::default(),
