@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use neighsteer_tests::exit_code::EXIT_FAULT;
+use neighsteer_tests::{exit_code::EXIT_FAULT, lab::Network};
 
 use crate::rig::{LockHolder, Rig, STEER};
 
@@ -25,6 +25,14 @@ fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
 #[test]
 fn agent_mirrors_only_while_holding_chassis_lock() {
     let rig = Rig::with_udns(2);
+    // The routes precede the agent. If it read a row before its route, the copy would not count in
+    // `lag_ms`.
+    for next_hop in ["172.18.7.7", "172.18.7.8"] {
+        let router = Network::DEFAULT.gateway_router();
+        let port = Network::DEFAULT.external_port();
+        let prefix = "203.0.113.0/24";
+        rig.nbctl(&["--ecmp", "lr-route-add", &router, prefix, next_hop, &port]);
+    }
     let first_holder = LockHolder::steal(&rig);
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
@@ -49,7 +57,7 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     let first_ip = "172.18.7.7".parse().unwrap();
     let second_ip = "172.18.7.8".parse().unwrap();
     // A row learnt without the lock is only mirrored once the other client releases it.
-    rig.make_source_learn_next_hop("172.18.7.7");
+    rig.insert_source_binding("172.18.7.7");
     assert_not_mirrored(&rig, first_ip);
     drop(first_holder);
     wait_for_lock(&rig, "held");
@@ -58,7 +66,7 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     // The same applies when the lock is stolen from an agent that is already mirroring.
     let second_holder = LockHolder::steal(&rig);
     wait_for_lock(&rig, "stolen");
-    rig.make_source_learn_next_hop("172.18.7.8");
+    rig.insert_source_binding("172.18.7.8");
     assert_not_mirrored(&rig, second_ip);
     drop(second_holder);
     wait_for_lock(&rig, "held");
