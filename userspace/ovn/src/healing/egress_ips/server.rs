@@ -95,6 +95,8 @@ impl Entry {
                 break mac;
             }
         };
+        // The neighbour table's probe of this MAC may have too few frames left.
+        context.prober.stop((self.ip, mac));
         context.prober.start(Probe {
             not_before: now.after(PROXY_DELAY_MS),
             frames: MIN_REPLIES + 1,
