@@ -196,7 +196,9 @@ impl View for NodeView<'_> {
     }
 
     fn last_announcement(&self, ip: IpAddr) -> Option<Announcement> {
-        self.inputs.monitor.last_announcement(self.group, ip)
+        // This node announces its EgressIPs, but would never reply to its own probe.
+        let announcement = self.inputs.monitor.last_announcement(self.group, ip);
+        announcement.filter(|announcement| announcement.mac != self.group.bridge_mac)
     }
 
     fn copies_per_reply(&self) -> usize {
