@@ -33,6 +33,10 @@ pub(super) struct Entry {
     pub(super) expires_at: Millis,
     /// When a request was last sent that would not have been sent without the agent.
     pub(super) requested_at: Option<Millis>,
+    /// The sender of the last frame since [`NeighbourTable::expect_replies`].
+    ///
+    /// [`NeighbourTable::expect_replies`]: super::NeighbourTable::expect_replies
+    pub(super) last_sender: Option<Mac>,
     /// When a frame last set the MAC, unless a probe has decided since.
     pub(super) claimed_at: Option<Millis>,
     /// The earliest time at which a new claim to a node's address may be verified.
@@ -300,6 +304,7 @@ impl Entry {
         view: &impl View,
         now: Millis,
     ) {
+        self.last_sender = event.sender().or(self.last_sender);
         self.announcements
             .record(ip, event, previous.probed_mac(), view, now);
         if let (Some(replaced), Event::Reply(mac) | Event::Stray(mac, _)) =

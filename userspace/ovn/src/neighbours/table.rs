@@ -307,6 +307,7 @@ impl NeighbourTable {
     pub fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
         let mut entry = self.entry(ip);
         entry.requested_at = Some(now);
+        entry.last_sender = None;
         entry.keep_until(now.after(REPLY_WINDOW_MS));
         self.store(ip, entry);
     }
@@ -316,12 +317,12 @@ impl NeighbourTable {
         self.entry(ip).expects_replies(now)
     }
 
-    /// Whether a reply for `ip` would be a stray one, and none has led to a probe or a decision.
+    /// Whether a row's new `mac` may come from a stray reply that the table has not seen yet.
     #[doc(hidden)]
     #[must_use]
-    pub fn expects_first_stray_reply(&self, ip: IpAddr, now: Millis) -> bool {
+    pub fn may_lack_stray_reply(&self, ip: IpAddr, mac: Mac, now: Millis) -> bool {
         let entry = self.entry(ip);
-        entry.state == State::Stale && entry.expects_replies(now)
+        entry.state == State::Stale && entry.expects_replies(now) && entry.last_sender != Some(mac)
     }
 
     /// Returns the MAC whose stray reply has caused the running probe, if any.

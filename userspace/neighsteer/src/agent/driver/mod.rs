@@ -9,6 +9,7 @@ mod monitor;
 mod nodes;
 mod reconcile;
 mod redirects;
+mod report_order;
 mod resolvers;
 mod shared_lookup;
 mod start;
@@ -86,8 +87,8 @@ struct Driver {
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
     event_reporter: Option<Reporter>,
     resolvers: Resolvers,
-    /// The earliest time at which a database update may wait for a resolver's report again.
-    next_report_wait_at: tokio::time::Instant,
+    /// How long database updates may still wait for the resolvers' reports.
+    wait_budget: report_order::WaitBudget,
     redirector: Redirector,
     healers: Healers,
     repair_log: RepairLog,

@@ -4,25 +4,19 @@
 //! A resolver handles a bridge's ARP and NDP packet-ins. Its lease consists of short-lived flows
 //! that expire unless the agent keeps renewing them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
 use neighsteer_ovn::{
     neighbours::Event,
     resolver::{Report, RowEvent},
 };
-use tokio::time::{Instant, timeout_at};
 
 use super::Driver;
 use crate::{
     agent::bindings::{mirrors::Mirrors, resolvers::ResolverEvent},
     mirror::{BindingRow, TABLE as MAC_BINDING_TABLE},
-    ovsdb::{Change, Event as DatabaseEvent},
+    ovsdb::Change,
 };
-
-/// How long a source's new MAC may wait for the report of the reply that has written it.
-const MAX_REPORT_WAIT: Duration = Duration::from_millis(200);
-/// The time without such waits after one has timed out, so that no host can stall the main loop.
-const REPORT_WAIT_PAUSE: Duration = Duration::from_secs(5);
 
 impl Driver {
     pub(super) fn on_resolver_event(&mut self, event: ResolverEvent) {
@@ -33,45 +27,6 @@ impl Driver {
                 self.apply_requests(&bridge, &report);
             }
         }
-    }
-
-    /// Handles the reports of the frames that may have caused `event`. They must come first: followers
-    /// would copy a stray reply's MAC from the source's row, and the reply would conflict with no MAC.
-    pub(super) async fn handle_reports_before(&mut self, event: &DatabaseEvent) {
-        if let Some(report) = self.resolvers.try_next() {
-            self.on_resolver_event(report);
-        }
-        let DatabaseEvent::Changes(batch) = event else {
-            return;
-        };
-        let start = Instant::now();
-        if start < self.next_report_wait_at {
-            return;
-        }
-        // The resolvers' thread may not have run yet.
-        let rows: Vec<_> = batch.changes.iter().filter_map(row_with_new_mac).collect();
-        let deadline = start + MAX_REPORT_WAIT;
-        while rows.iter().any(|row| self.may_have_unreported_reply(row)) {
-            if let Ok(report) = timeout_at(deadline, self.resolvers.next()).await {
-                self.on_resolver_event(report);
-            }
-            if Instant::now() >= deadline {
-                self.next_report_wait_at = start + REPORT_WAIT_PAUSE;
-                return;
-            }
-        }
-    }
-
-    /// Whether `row` is a source's, and may have its MAC from a stray reply that no table has seen.
-    fn may_have_unreported_reply(&self, row: &BindingRow) -> bool {
-        let Some(mirrors) = &self.mirrors else {
-            return false;
-        };
-        let mut groups = self.model.topology().groups.iter();
-        groups
-            .find(|group| group.source.external_port == row.port)
-            .and_then(|group| self.healers.table(&group.bridge))
-            .is_some_and(|table| table.expects_first_stray_reply(row.ip, mirrors.now().at))
     }
 
     /// Passes a report's frames to the neighbour table, and redirects to the MACs that it accepts.
@@ -207,13 +162,4 @@ impl Driver {
             flows_added,
         );
     }
-}
-
-/// Returns the `MAC_Binding` row after `change`, if that has replaced its MAC.
-fn row_with_new_mac(change: &Change) -> Option<BindingRow> {
-    let (old, new) = change.old.as_ref().zip(change.new.as_ref())?;
-    if &*change.table != MAC_BINDING_TABLE || old.string("mac").ok() == new.string("mac").ok() {
-        return None;
-    }
-    BindingRow::parse(change.uuid, new).ok()
 }

@@ -13,6 +13,7 @@ use tokio::{sync::watch, time::sleep};
 use super::{
     Driver, GroupSummaries, commands, host, nodes,
     reconcile::{compute_operating_state, desired_state},
+    report_order::WaitBudget,
     suspension::{HealthChecks, SuspendedBridges},
 };
 use crate::{
@@ -278,7 +279,7 @@ pub(crate) async fn run_with(
         monitor,
         event_reporter,
         resolvers,
-        next_report_wait_at: tokio::time::Instant::now(),
+        wait_budget: WaitBudget::new(tokio::time::Instant::now()),
         redirector,
         healers,
         repair_log: RepairLog::default(),

@@ -133,6 +133,25 @@ fn proxy_that_replies_to_a_follower_does_not_keep_the_host() {
 }
 
 #[test]
+fn row_waits_for_no_reply_if_a_solicitation_explains_its_mac() {
+    let mut world = healthy(Mode::Steering, 4, HOST, Host::arp_only(OLD_MAC));
+    let may_lack_reply = |world: &World, mac| {
+        let table = world.healer.table();
+        table.may_lack_stray_reply(HOST, mac, world.now)
+    };
+    assert!(!may_lack_reply(&world, NEW_MAC));
+
+    world.healer.expect_replies(HOST, world.now);
+    let frame = Event::Solicitation(NEW_MAC);
+    world.healer.on_event(HOST, frame, &world.node, world.now);
+    assert!(!may_lack_reply(&world, NEW_MAC));
+    assert!(may_lack_reply(&world, PROXY_MAC));
+
+    world.healer.expect_replies(HOST, world.now);
+    assert!(may_lack_reply(&world, NEW_MAC));
+}
+
+#[test]
 fn first_of_two_proxies_that_reply_to_a_follower_does_not_keep_the_host() {
     let holder = Host::arp_only(OLD_MAC).with_delay(20);
     let mut world = healthy(Mode::Steering, 4, HOST, holder);

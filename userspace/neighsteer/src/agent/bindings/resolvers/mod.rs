@@ -164,6 +164,12 @@ impl Resolvers {
         self.events.try_recv().ok()
     }
 
+    /// Whether a resolver has sent an event, or has its turn to send one. The channel's slot goes to
+    /// a waiting resolver as soon as it is free, even if that resolver's thread has not run yet.
+    pub(crate) fn has_queued_report(&self) -> bool {
+        self.event_sender.capacity() == 0
+    }
+
     /// Returns `false` if the bridge's resolver has been disconnected for `OUTAGE_THRESHOLD`.
     /// Bridges without a resolver are considered connected.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
@@ -198,5 +204,31 @@ impl Resolvers {
         let join_all = async { while self.tasks.join_next().await.is_some() {} };
         // A timeout is harmless, because the leases expire anyway.
         let _ = timeout(STOP_TIMEOUT, join_all).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn report_counts_as_queued_before_its_resolver_has_run_again() {
+        let mut resolvers = Resolvers::start(&Switch::new("unused")).unwrap();
+        let sender = resolvers.event_sender.clone();
+        assert!(!resolvers.has_queued_report());
+
+        sender.try_send(ResolverEvent::ConnectionChanged).unwrap();
+        let mut reservation = pin!(sender.reserve_owned());
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(reservation.as_mut().poll(&mut context).is_pending());
+
+        assert!(resolvers.try_next().is_some());
+        assert!(resolvers.try_next().is_none());
+        assert!(resolvers.has_queued_report());
     }
 }
