@@ -259,6 +259,12 @@ impl Rig {
     /// Like [`Rig::insert_source_binding`], but also adds a route via `ip`. Next hops are mirrored
     /// to all followers in every mode.
     pub fn make_source_learn_next_hop(&self, ip: &str) {
+        self.add_next_hop(ip);
+        self.insert_source_binding(ip);
+    }
+
+    /// Gives the source a route via `ip`.
+    pub fn add_next_hop(&self, ip: &str) {
         let prefix = if ip.contains(':') {
             "2001:db8:7::/48"
         } else {
@@ -267,7 +273,6 @@ impl Rig {
         let router = Network::DEFAULT.gateway_router();
         let port = Network::DEFAULT.external_port();
         self.nbctl(&["--ecmp", "lr-route-add", &router, prefix, ip, &port]);
-        self.insert_source_binding(ip);
     }
 
     /// Waits for a bridge's shared lookup to reach `state`, and returns its status.

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use neighsteer_tests::{exit_code::EXIT_FAULT, lab::Network};
+use neighsteer_tests::exit_code::EXIT_FAULT;
 
 use crate::rig::{LockHolder, Rig, STEER};
 
@@ -27,12 +27,8 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     let rig = Rig::with_udns(2);
     // The routes precede the agent. If it read a row before its route, the copy would not count in
     // `lag_ms`.
-    for next_hop in ["172.18.7.7", "172.18.7.8"] {
-        let router = Network::DEFAULT.gateway_router();
-        let port = Network::DEFAULT.external_port();
-        let prefix = "203.0.113.0/24";
-        rig.nbctl(&["--ecmp", "lr-route-add", &router, prefix, next_hop, &port]);
-    }
+    rig.add_next_hop("172.18.7.7");
+    rig.add_next_hop("172.18.7.8");
     let first_holder = LockHolder::steal(&rig);
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
