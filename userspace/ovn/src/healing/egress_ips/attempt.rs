@@ -77,6 +77,8 @@ pub(super) enum State {
     /// Waits for flows that are read at this time or later.
     Blocked(Millis),
     Announce {
+        /// The bridge's MAC at the start of the round.
+        own_mac: Mac,
         round: u8,
         frames_sent: usize,
     },
@@ -284,7 +286,8 @@ impl Entry {
     }
 
     fn start_round(&self, round: u8, context: &mut Context<'_, impl Node>) -> State {
-        let target = (self.ip, context.node.group().bridge_mac);
+        let own_mac = context.node.group().bridge_mac;
+        let target = (self.ip, own_mac);
         let class = self.round_class(round);
         context.prober.stop(target);
         context.prober.start(Probe {
@@ -293,6 +296,7 @@ impl Entry {
             ..Probe::new(target, Trigger::Conflict, class, context.now)
         });
         State::Announce {
+            own_mac,
             round,
             frames_sent: 0,
         }
@@ -308,11 +312,10 @@ impl Entry {
     }
 
     /// Returns the target MAC under which the prober schedules the frames of the current state.
-    pub(super) fn target_mac(&self, node: &impl Node) -> Option<Mac> {
+    pub(super) const fn target_mac(&self) -> Option<Mac> {
         match self.state {
             State::Probe | State::Verify => Some(Mac::BROADCAST),
-            State::Confirm { mac, .. } => Some(mac),
-            State::Announce { .. } => Some(node.group().bridge_mac),
+            State::Confirm { mac, .. } | State::Announce { own_mac: mac, .. } => Some(mac),
             _ => None,
         }
     }
@@ -332,7 +335,12 @@ impl Entry {
             *awaits_reply = true;
             return Some(Frame::OwnerProbe(self.ip, *mac));
         }
-        let State::Announce { round, frames_sent } = self.state else {
+        let State::Announce {
+            own_mac,
+            round,
+            frames_sent,
+        } = self.state
+        else {
             return Some(Frame::OwnerRequest(self.ip));
         };
 
@@ -358,6 +366,7 @@ impl Entry {
             return None;
         }
         self.state = State::Announce {
+            own_mac,
             round,
             frames_sent: frames_sent + 1,
         };

@@ -285,20 +285,22 @@ fn server_that_only_replies_keeps_an_assigned_address_and_is_named() {
     }
 }
 
-/// The neighbour table and the attempt probe the same target, and the table needs only one reply.
+/// The neighbour table probes the same target faster, and needs only one reply.
 #[test]
 fn server_is_named_although_the_neighbour_table_probes_it_too() {
-    for ms in (0..3_000).step_by(50) {
-        let mut world = world_with_repliers(&[SERVER]);
-        world.set_all_rows(EGRESS_IP, SERVER.mac);
-        world.set_mode(Mode::Steering);
-        world.advance_ms(ms);
-        world.receive(EGRESS_IP, Event::Stray(PROXY_MAC, Stray::Reply));
-        world.advance_ms(8_000);
-        let [source] = foreign_sources(&mut world).try_into().unwrap();
-        assert!(source.is_fault, "{ms}");
-        assert_eq!(source.other_mac, Some(SERVER.mac), "{ms}");
-        assert_eq!(announcement_count(&world), 0, "{ms}");
+    for delay_ms in [0, 250] {
+        for ms in (0..3_000).step_by(50) {
+            let mut world = world_with_repliers(&[SERVER.with_delay(delay_ms)]);
+            world.set_all_rows(EGRESS_IP, SERVER.mac);
+            world.set_mode(Mode::Steering);
+            world.advance_ms(ms);
+            world.receive(EGRESS_IP, Event::Stray(PROXY_MAC, Stray::Reply));
+            world.advance_ms(8_000);
+            assert_eq!(announcement_count(&world), 0, "{delay_ms}, {ms}");
+            let [source] = foreign_sources(&mut world).try_into().unwrap();
+            assert!(source.is_fault, "{delay_ms}, {ms}");
+            assert_eq!(source.other_mac, Some(SERVER.mac), "{delay_ms}, {ms}");
+        }
     }
 }
 
