@@ -29,15 +29,15 @@ impl WaitBudget {
         Self { empty_at: now }
     }
 
-    /// Returns when a wait that begins at `start` must end.
-    fn deadline(self, start: Instant) -> Instant {
+    /// Returns when a wait that begins at `start` must end, or `None` if the budget is spent.
+    fn deadline(self, start: Instant) -> Option<Instant> {
         let used = self.empty_at.saturating_duration_since(start) / TIME_PER_WAIT;
-        start + MAX_WAIT.saturating_sub(used)
+        Some(start + MAX_WAIT.checked_sub(used)?)
     }
 
-    /// Records a wait. One that has overrun its deadline counts only up to it.
+    /// Records a wait. A stall of the whole agent counts only as the longest wait.
     fn charge(&mut self, start: Instant, end: Instant) {
-        let waited = end.min(self.deadline(start)) - start;
+        let waited = (end - start).min(MAX_WAIT);
         self.empty_at = self.empty_at.max(start) + waited * TIME_PER_WAIT;
     }
 }
@@ -52,11 +52,16 @@ impl Driver {
             return;
         };
         let rows: Vec<_> = batch.changes.iter().filter_map(row_with_new_mac).collect();
-        // A report that has queued behind the first may hold both the request and its stray reply.
-        let mut has_queued_report = !rows.is_empty() && self.resolvers.has_queued_report();
-
+        if rows.is_empty() {
+            return;
+        }
         let start = Instant::now();
-        let deadline = self.wait_budget.deadline(start);
+        let Some(deadline) = self.wait_budget.deadline(start) else {
+            return;
+        };
+
+        // A report that has queued behind the first may hold both the request and its stray reply.
+        let mut has_queued_report = self.resolvers.has_queued_report();
         while has_queued_report || rows.iter().any(|row| self.may_lack_stray_reply(row)) {
             has_queued_report = false;
             if let Ok(report) = timeout_at(deadline, self.resolvers.next()).await {
@@ -95,27 +100,39 @@ fn row_with_new_mac(change: &Change) -> Option<BindingRow> {
 mod tests {
     use super::*;
 
+    const TIMER_TICK: Duration = Duration::from_millis(1);
+
     #[test]
-    fn waits_that_end_just_before_their_deadline_take_a_small_share_of_the_time() {
-        let start = Instant::now();
-        let mut budget = WaitBudget::new(start);
-        let (mut now, mut waited) = (start, Duration::ZERO);
-        while now < start + Duration::from_secs(100) {
-            let wait = (budget.deadline(now) - now) * 19 / 20;
-            budget.charge(now, now + wait);
-            waited += wait;
-            now += wait + Duration::from_millis(1);
+    fn waits_take_a_small_share_of_the_time_whether_they_end_early_or_late() {
+        let ways: [fn(Duration) -> Duration; 2] =
+            [|allowed| allowed * 19 / 20, |allowed| allowed + TIMER_TICK];
+        for wait_for in ways {
+            let start = Instant::now();
+            let mut budget = WaitBudget::new(start);
+            let (mut now, mut waited) = (start, Duration::ZERO);
+            while now < start + Duration::from_secs(100) {
+                if let Some(deadline) = budget.deadline(now) {
+                    let wait = wait_for(deadline - now);
+                    budget.charge(now, now + wait);
+                    waited += wait;
+                    now += wait;
+                }
+                now += TIMER_TICK;
+            }
+            assert!(
+                waited <= Duration::from_secs(4) + 2 * MAX_WAIT,
+                "{waited:?}"
+            );
         }
-        assert!(waited <= Duration::from_secs(4) + MAX_WAIT, "{waited:?}");
     }
 
     #[test]
     fn whole_wait_is_allowed_again_five_seconds_after_a_stall() {
         let start = Instant::now();
         let mut budget = WaitBudget::new(start);
-        assert_eq!(budget.deadline(start), start + MAX_WAIT);
+        assert_eq!(budget.deadline(start), Some(start + MAX_WAIT));
         budget.charge(start, start + Duration::from_secs(3));
         let later = start + Duration::from_secs(5);
-        assert_eq!(budget.deadline(later), later + MAX_WAIT);
+        assert_eq!(budget.deadline(later), Some(later + MAX_WAIT));
     }
 }
