@@ -15,10 +15,11 @@ use neighsteer_tests::{
         unsolicited_advertisement,
     },
     lab::{
-        BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network,
-        wait_until,
+        BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6,
+        Network, wait_until,
     },
 };
+use nix::sys::signal::Signal;
 
 use super::{
     MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_frame_on, first_frames,
@@ -76,21 +77,27 @@ fn clean_shutdown_removes_retained_mac_flows() {
     let IpAddr::V6(sender) = host else {
         panic!("{host} is not an IPv6 address")
     };
-    // A stray NS from another MAC makes the agent install a flow that retains the old MAC.
-    let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
-    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
     let has_old_mac_flow = || {
         lookup_flows(&rig)
             .iter()
             .any(|flow| flow.contains(&old_mac.to_string()))
     };
-    eventually("a flow with the old MAC", || {
+
+    // A stray NS from another MAC makes the agent install a flow that retains the old MAC, but only if
+    // the agent sees the NS before the row that ovn-controller writes for it.
+    let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
+    let signal_controller = |signal| rig.lab.signal_daemon(Daemon::Controller, signal).unwrap();
+    signal_controller(Signal::SIGSTOP);
+    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
+    let retained = wait_until(TIMEOUT, "a flow with the old MAC", || {
         if has_old_mac_flow() {
             Ok(())
         } else {
             Err("no lookup flow contains the old MAC")
         }
     });
+    signal_controller(Signal::SIGCONT);
+    retained.unwrap();
 
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     assert!(!has_old_mac_flow(), "{:#?}", lookup_flows(&rig));
