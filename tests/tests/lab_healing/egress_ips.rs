@@ -6,10 +6,11 @@ use std::time::Duration;
 use neighsteer_tests::{
     exit_code::{EXIT_OK, EXIT_UNKNOWN},
     healing::{
-        EGRESS_IPS, OTHER_MAC, REMOTE, add_egress_ips, misdirect_egress_ips, routed_streams, status,
+        EGRESS_IPS, OTHER_MAC, REMOTE, add_egress_ips, assert_recovered, misdirect_egress_ips,
+        routed_streams, status,
     },
-    lab::{BRIDGE, Lab, Network},
-    rig::{Rig, eventually},
+    lab::{BRIDGE, BRIDGE_MAC, Lab, Network},
+    rig::{Rig, eventually, is_request, now_ms},
 };
 
 use crate::{
@@ -54,6 +55,36 @@ fn egress_ip_is_not_announced_if_another_host_replies_late() {
         },
     );
     assert_eq!(status(&rig)["announcements"], 0);
+}
+
+#[test]
+fn node_does_not_probe_its_own_mac_after_announcing_an_egress_ip() {
+    /// Three requests precede an announcement, and three follow it.
+    const REQUESTS_PER_ANNOUNCEMENT: u64 = 6;
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
+    add_egress_ips(&rig);
+    let streams = routed_streams(&rig, Network::DEFAULT);
+    // The routers still have rows from the time when another node had the addresses.
+    for network in [Network::DEFAULT, Network(1)] {
+        for ip in EGRESS_IPS {
+            rig.lab
+                .insert_mac_binding(network, &ip.to_string(), &OTHER_MAC.to_string(), now_ms())
+                .unwrap();
+        }
+    }
+    // A frame to the node's own MAC reaches the host, and not the wire.
+    let capture = rig.lab.capture(rig.lab.node_netns(), BRIDGE).unwrap();
+
+    assert_recovered(&rig, &streams, misdirect_egress_ips(&rig));
+    rig.wait_until_status("the requests after the announcement", |status| {
+        status["healing"][BRIDGE]["requests"].as_u64() >= Some(REQUESTS_PER_ANNOUNCEMENT)
+    });
+
+    let frames = capture.frames();
+    let probes = frames.iter().filter(|frame| {
+        frame.starts_with(&BRIDGE_MAC.0) && EGRESS_IPS.iter().any(|ip| is_request(frame, *ip))
+    });
+    assert_eq!(probes.count(), 0, "{}", status(&rig));
 }
 
 #[test]
