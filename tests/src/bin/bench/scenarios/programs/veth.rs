@@ -2,8 +2,9 @@
 
 use std::{path::Path, time::Duration};
 
+use anyhow::Context as _;
 use neighsteer::datapath::{
-    AttachOptions, DEFAULT_BPFFS, Direction, Hook, attach, detach, packet::PacketSocket,
+    AttachOptions, DEFAULT_BPFFS, Direction, Hook, attach, bpffs, detach, packet::PacketSocket,
     paths::Paths,
 };
 use neighsteer_common::{NodeAddresses, Policy, Validate};
@@ -26,8 +27,9 @@ pub(super) fn measure(
 ) -> anyhow::Result<Vec<Figure>> {
     let veth = Veth::new()?;
     let socket = PacketSocket::open(&veth.sender)?;
+    bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
     let pin_dir = format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", veth.sender);
-    std::fs::create_dir_all(&pin_dir)?;
+    std::fs::create_dir_all(&pin_dir).with_context(|| format!("cannot create {pin_dir}"))?;
     let pin_dir = Path::new(&pin_dir);
     let mut variants = [
         (variant::NO_PROGRAM, None, Vec::new()),
