@@ -6,8 +6,6 @@
 //! router.
 
 pub use crate::policy::Policy;
-#[cfg(not(without_released))]
-pub use crate::released::classify::*;
 use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, ipv6, wire};
 
 /// Classifies one frame. Without a policy every decision is [`Decision::Undecided`].

@@ -1,8 +1,6 @@
 //! Parses ordinary (non-NDP) IP packets to extract source addresses and to recognise attempts (TCP
 //! SYNs and echo requests) and their replies.
 
-#[cfg(not(without_released))]
-pub use crate::released::data::*;
 use crate::{Frame, ethernet, wire};
 
 const PROTOCOL_ICMP: u8 = 1;
@@ -39,7 +37,6 @@ const TCP_ACK: u8 = 0x10;
 
 /// A TCP port or ICMP echo responder on a remote host, as seen from one local address. This is the
 /// granularity at which firewalls filter.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
     /// A hash of both hosts' addresses and the port. An attempt and its answer have the same ID.
@@ -51,7 +48,6 @@ pub struct Service {
 /// Fast check for bulk traffic: UDP, ESP, GRE, SCTP, or TCP without SYN or RST. Such a frame cannot
 /// be ARP, NDP, an attempt or the answer to one. Returns `false` if the frame is short or has VLAN
 /// tags or extension headers.
-#[doc(hidden)]
 #[inline(always)]
 pub fn is_bulk<F: Frame>(frame: &F) -> bool {
     const IPV4_END: usize = wire::ETHERNET_HEADER + IPV4_HEADER;
@@ -91,7 +87,6 @@ fn is_bulk_transport<F: Frame, const FLAGS_END: usize>(frame: &F, protocol: u8) 
 
 /// Returns `true` if the outermost tag, stripped or not, matches `vlan`. Pass 0 to match untagged
 /// and priority-tagged frames.
-#[doc(hidden)]
 #[inline(always)]
 pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
     let Some([type0, type1, tci0, tci1]) = frame.load(wire::ETHERNET_TYPE_OFFSET) else {
@@ -106,7 +101,6 @@ pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
 }
 
 /// Whether the frame is a TCP segment without IPv6 extension headers.
-#[doc(hidden)]
 #[inline(always)]
 pub fn is_tcp<F: Frame>(frame: &F) -> bool {
     // Load two bytes: the verifier of Linux 6.1 cannot follow a one-byte bounds check.
@@ -136,7 +130,6 @@ pub fn attempt_destination<F: Frame>(frame: &F) -> Option<[u8; 16]> {
 }
 
 /// Like [`attempt_destination`], but also returns the target service.
-#[doc(hidden)]
 #[inline(always)]
 pub fn attempt_target<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
     let packet = TransportPacket::parse(frame)?;
@@ -153,7 +146,6 @@ pub fn attempt_target<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
 }
 
 /// The service that a SYN-ACK, an RST-ACK or an echo reply comes from; `None` for any other packet.
-#[doc(hidden)]
 #[inline(always)]
 pub fn answering_service<F: Frame>(frame: &F) -> Option<Service> {
     let packet = TransportPacket::parse(frame)?;
@@ -173,7 +165,6 @@ pub fn answering_service<F: Frame>(frame: &F) -> Option<Service> {
 
 /// Returns a hash of both addresses and the remote TCP or UDP port, which is the same in both
 /// directions, and whether the packet is TCP.
-#[doc(hidden)]
 #[inline(always)]
 pub fn peer<F: Frame>(frame: &F, is_sent: bool) -> Option<(u64, bool)> {
     let packet = TransportPacket::parse(frame)?;
@@ -190,7 +181,6 @@ pub fn peer<F: Frame>(frame: &F, is_sent: bool) -> Option<(u64, bool)> {
 /// Whether the packet is a TCP RST, an ICMP or ICMPv6 error, or an ICMP redirect. A host also sends
 /// these for an address that it no longer has. Returns `false` if the packet has IP options or
 /// extension headers.
-#[doc(hidden)]
 #[inline(always)]
 pub fn is_refusal<F: Frame>(frame: &F) -> bool {
     let Some(packet) = TransportPacket::parse(frame) else {

@@ -23,15 +23,11 @@ pub mod ids;
 mod ipv6;
 mod neighbour;
 mod node_addresses;
-#[doc(hidden)]
 pub mod peers;
 #[cfg(feature = "std")]
 pub mod plain_file;
 mod policy;
-#[doc(hidden)]
 pub mod reachability;
-#[cfg(not(without_released))]
-mod released;
 pub mod verdict;
 pub mod wire;
 
@@ -44,7 +40,5 @@ pub use frame::{Bytes, Frame, OuterTag};
 pub use neighbour::{MessageRole, Sender};
 pub use node_addresses::NodeAddresses;
 pub use policy::Policy;
-#[cfg(not(without_released))]
-pub use released::root::*;
 pub use verdict::{Decision, Kind, Notes, Verdict};
 pub use wire::MAX_EXTENSION_HEADERS;

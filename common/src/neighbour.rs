@@ -31,7 +31,6 @@ pub enum MessageRole {
     Announces,
 }
 
-#[doc(hidden)]
 impl MessageRole {
     /// An ARP request, or a Neighbor or Router Solicitation.
     pub const REQUEST: Self = Self::Asks;
@@ -41,7 +40,6 @@ impl MessageRole {
     pub const ANNOUNCEMENT: Self = Self::Announces;
 }
 
-#[doc(hidden)]
 impl Sender {
     /// Whether the frame is a request, a reply or an announcement.
     #[must_use]
@@ -140,7 +138,6 @@ impl ParsedHeaders {
     }
 
     /// Whether the frame is an NA without the Override flag, as a proxy sends (RFC 4861, 7.2.8).
-    #[doc(hidden)]
     #[inline(always)]
     #[must_use]
     pub fn lacks_override<F: Frame>(&self, frame: &F) -> bool {

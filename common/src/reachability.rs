@@ -35,13 +35,10 @@ pub const REPLACED: u64 = 1 << 48;
 /// Capacity of [`PROBED`]. The agent's rate limit allows far fewer probes at a time.
 pub const PROBED_MAX_ENTRIES: usize = 512;
 /// Name of the array of [`SentFrames`]: ARP at [`SENT_ARP`], and NDP at [`SENT_NDP`].
-#[doc(hidden)]
 pub const SENT_FRAMES: &str = "SENT_FRAMES";
 /// The index of the ARP frames in [`SENT_FRAMES`].
-#[doc(hidden)]
 pub const SENT_ARP: u32 = 0;
 /// The index of the NDP frames in [`SENT_FRAMES`].
-#[doc(hidden)]
 pub const SENT_NDP: u32 = 1;
 /// Number of ticks in [`SentFrames`], which make 17 s.
 const SENT_TICKS: usize = 256;
@@ -178,7 +175,6 @@ pub struct PathSlot {
 impl PathSlot {
     /// Whether a packet in the tick `now` is the first after a pause, on a path whose last exchange
     /// was answered. Call this before [`Self::note_sent`].
-    #[doc(hidden)]
     #[inline(always)]
     #[must_use]
     pub const fn ends_pause(&self, now: u32) -> bool {
@@ -186,7 +182,6 @@ impl PathSlot {
     }
 
     /// [`PathSet::note_sent`] for a path that has this slot.
-    #[doc(hidden)]
     #[inline(always)]
     pub const fn note_sent(&mut self, is_attempt: bool, now: u32) -> bool {
         if self.sent == now {
@@ -249,7 +244,6 @@ impl PathSet {
 
     /// Assigns the least recently used slot to a new path. Active paths are never evicted, even if
     /// a tenant runs a scan. Returns whether the path has got a slot.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn insert(&mut self, id: u32, now: u32) -> bool {
         if let Some(oldest) = self.slots.iter_mut().min_by_key(|slot| slot.sent)
@@ -270,7 +264,6 @@ impl PathSet {
 }
 
 /// The number of frames that left in one tick.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct TickCount {
@@ -282,7 +275,6 @@ pub struct TickCount {
 
 /// The ARP or NDP frames that have recently left by the uplink. A switch's rate limit counts them
 /// all, so healing may only send what the rest of the node leaves of that limit.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SentFrames {

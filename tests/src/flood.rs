@@ -5,7 +5,7 @@
 
 use anyhow::Context as _;
 use neighsteer::{
-    agent::{clock::Clock, databases::MAC_BINDING},
+    agent::{clock::Clock, db::connect::MAC_BINDING},
     mirror::{MirrorTo, Settings, Status},
     ovsdb::{Change, Operation, Uuid},
 };

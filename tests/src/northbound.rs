@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use neighsteer::{
-    agent::databases::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
+    agent::db::connect::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
     ovsdb::{
         Client, Datum, MonitorCondition, MonitorRequest, Operation, Options, Remote, TableRequest,
         Uuid,

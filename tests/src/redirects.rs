@@ -14,7 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use neighsteer::{agent::database_locks::lock_name, redirect::COOKIE};
+use neighsteer::{agent::db::locks::lock_name, redirect::COOKIE};
 use nix::sys::signal::Signal;
 
 use crate::{

@@ -17,7 +17,7 @@ use std::{
 };
 
 use neighsteer::{
-    agent::database_locks::lock_name,
+    agent::db::locks::lock_name,
     datapath::{DEFAULT_BPFFS, bpffs},
 };
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail};
 use neighsteer::{
-    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
+    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
     ovsdb::{
         Client, Event, Monitor, MonitorCondition, MonitorRequest, Operation, OperationResult,
         Options, Remote, TableRequest, Uuid,

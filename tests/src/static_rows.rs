@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use neighsteer::{
-    agent::{clock::Clock, state::StateFile, static_rows::StaticRows},
+    agent::{bindings::static_rows::StaticRows, clock::Clock, state::StateFile},
     ovsdb::{Backoff, Client, Event, Monitor, MonitorCondition, Options, Remote, SessionError},
     statics::Settings,
 };

@@ -8,8 +8,6 @@
 
 mod layout;
 
-#[cfg(not(without_released))]
-pub use crate::released::abi::*;
 use crate::{Check, Decision, Kind, NodeAddresses, Notes, Policy, Validate};
 
 /// The ABI version, which is also part of the bpffs pin path.
@@ -38,13 +36,10 @@ pub const SILENT: &str = "SILENT";
 /// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
 /// Name of the [`ExpectedAnswers`] array, indexed by [`attempts_slot`].
-#[doc(hidden)]
 pub const EXPECTED: &str = "EXPECTED";
 /// Name of the [`AnsweredService`] array, indexed by [`answered_slot`].
-#[doc(hidden)]
 pub const ANSWERED: &str = "ANSWERED";
 /// Number of slots in [`ANSWERED`].
-#[doc(hidden)]
 pub const ANSWERED_SLOTS: usize = 8_192;
 /// Name of the [`Settings`] global. It includes [`VERSION`], so the lookup fails on an object built
 /// for a different ABI.
@@ -75,22 +70,16 @@ pub const EVENT_BYTES: usize = 128;
 pub const NEIGHBOURS_MAX_ENTRIES: usize = 16_384;
 /// Name of the map of each [`AddressKey`]'s last reported MAC. It has [`NEIGHBOURS_MAX_ENTRIES`]
 /// entries.
-#[doc(hidden)]
 pub const LAST_MACS: &str = "LAST_MACS";
 /// Name of the ring buffer for [`FrameEvent`]s whose sender is new or has changed its MAC.
-#[doc(hidden)]
 pub const MAC_CHANGES: &str = "MAC_CHANGES";
 /// Size of [`MAC_CHANGES`] in bytes, enough for about 6,200 frames.
-#[doc(hidden)]
 pub const MAC_CHANGES_BYTES: usize = 1 << 20;
 /// Name of the array that counts frames lost because [`MAC_CHANGES`] was full.
-#[doc(hidden)]
 pub const MAC_LOSSES: &str = "MAC_LOSSES";
 /// The [`MAC_LOSSES`] entry that counts all lost frames. Written only by the eBPF program.
-#[doc(hidden)]
 pub const MAC_LOSSES_ALL: u32 = 0;
 /// The [`MAC_LOSSES`] entry that counts losses already read. Written only by userspace.
-#[doc(hidden)]
 pub const MAC_LOSSES_READ: u32 = 1;
 
 /// Field types for map keys. The eBPF side uses enums so that `bpftool map dump` prints variant
@@ -299,7 +288,6 @@ pub struct NeighbourCounts {
 
 /// Key of [`LAST_MACS`]: a sender's address and VLAN. It has no interface, because the members of a
 /// bond share the map.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct AddressKey {
@@ -355,7 +343,6 @@ pub struct Attempts {
 
 /// The subset of [`Attempts`] for which a reply is expected. These target a service that has
 /// answered before, so a firewall does not explain the silence.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct ExpectedAnswers {
@@ -378,7 +365,6 @@ pub struct ExpectedAnswers {
 
 /// A remote TCP port or ICMP echo [`Service`](crate::data::Service) that has answered this node,
 /// even with an RST.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct AnsweredService {
@@ -390,7 +376,6 @@ pub struct AnsweredService {
 }
 
 /// Maps a service ID to its index in [`ANSWERED`].
-#[doc(hidden)]
 #[inline(always)]
 #[must_use]
 pub const fn answered_slot(id: u64) -> u32 {

@@ -7,11 +7,12 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer::{
-    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS, request as agent_request},
-    cli::bindings::{OtherSources, Watch, report},
-    mirror::{BindingRow, GroupMembers, Millis, Now, Settings, recompute},
+    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS, request as agent_request},
+    cli::commands::bindings::{OtherSources, Watch, report},
+    mirror::{BindingRow, GroupMembers, Settings, recompute},
     ovsdb::{Change, MonitorRequest, TableRequest, Uuid, cache::Cache, wire::schema::layouts},
     rows::{Applied, Database, Rows, Table},
+    time::{Millis, Now},
     topology::{self, Incumbents, Topology},
 };
 

@@ -1,23 +1,31 @@
 //! Runs the real `neighsteer` binary against a lab. [`AgentProcess`] lets tests signal the agent,
 //! read its log and measure its resource usage.
 
-use std::fs;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
-use std::time::Duration;
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus},
+    time::Duration,
+};
 
-use neighsteer::agent::control;
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use neighsteer::{
+    agent::api::socket,
+    datapath::{DEFAULT_BPFFS, bpffs},
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde_json::Value;
 
-use super::Lab;
-use super::daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes};
-use super::directory::pins;
-use super::error::{LabError, ProbeError, Result, wait_or_abort};
-use super::members::MEMBER_VARIABLE;
+use super::{
+    Lab,
+    daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes},
+    directory::pins,
+    error::{LabError, ProbeError, Result, wait_or_abort},
+    members::MEMBER_VARIABLE,
+};
 
 /// Flags that enable steering and mirroring without attaching any eBPF programs.
 pub const STEERING: [&str; 3] = [
@@ -128,6 +136,14 @@ impl Lab {
     /// # Errors
     /// If the agent does not respond.
     pub fn status(&self) -> Result<Value> {
+        self.request(socket::Command::Status)
+    }
+
+    /// Sends a command to the agent's control socket, and returns the response.
+    ///
+    /// # Errors
+    /// If the agent does not respond.
+    pub fn request(&self, command: socket::Command) -> Result<Value> {
         let directory = self.state_directory();
         // `enter` uses a new thread, which matters if the caller's thread already has a runtime.
         self.node_netns().enter(|| {
@@ -135,7 +151,7 @@ impl Lab {
                 .enable_all()
                 .build()
                 .map_err(LabError::io("start", "a runtime"))?;
-            Ok(runtime.block_on(control::request(&directory, control::Command::Status))?)
+            Ok(runtime.block_on(socket::request(&directory, command))?)
         })?
     }
 

@@ -1,17 +1,21 @@
 //! Manages the temporary directory that holds a lab's sockets, databases and logs. The directory
 //! also records which process owns the lab, so that orphaned labs can be found and removed.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
+use std::{
+    fs::{self, DirBuilder},
+    os::unix::fs::DirBuilderExt as _,
+    path::PathBuf,
+};
 
 use serde::{Deserialize, Serialize};
 
-use super::daemon::kill_members;
-use super::error::{LabError, Result};
-use super::namespace::Namespace;
-use super::programs::OvnVersion;
-use super::release::Release;
+use super::{
+    daemon::kill_members,
+    error::{LabError, Result},
+    namespace::Namespace,
+    programs::OvnVersion,
+    release::Release,
+};
 
 const PREFIX: &str = "neighsteer-lab-";
 const STATE_FILE: &str = "lab.json";
@@ -174,7 +178,7 @@ impl Directory {
         }
         let _ = fs::remove_dir_all(pins(&self.id));
         // The lock file that keeps two agents off one switch is outside the lab's directory.
-        if let Some(lock) = neighsteer::agent::lock::switch_lock(&self.path) {
+        if let Some(lock) = neighsteer::agent::process::lock::switch_lock(&self.path) {
             let _ = fs::remove_file(lock);
         }
         // An agent started without `--bpffs` pins under `PINS/VERSION/UPLINK` instead.

@@ -1,13 +1,17 @@
 //! Defines the lab's error type, along with helpers that poll for a condition until it holds, times
 //! out or is interrupted.
 
-use std::fmt::Display;
-use std::path::PathBuf;
-use std::process::ExitStatus;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Display,
+    path::PathBuf,
+    process::ExitStatus,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
 
 use crate::vm;
 
@@ -92,7 +96,7 @@ pub enum LabError {
     },
     /// The agent does not respond.
     #[error(transparent)]
-    Agent(#[from] neighsteer::agent::control::ControlError),
+    Agent(#[from] neighsteer::agent::api::socket::ControlError),
     /// The agent's binary is not built.
     #[error(
         "no neighsteer binary at {}: run `cargo build -p neighsteer`, or set NEIGHSTEER_BIN",

@@ -14,8 +14,8 @@ use std::{
 use anyhow::Context as _;
 use neighsteer::{
     agent::{
+        bindings::mirrors::{Mirrors, WriteEvent},
         clock::Clock,
-        mirroring::{Mirrors, WriteEvent},
     },
     ids::{Mac, OfPort},
     mirror::{GroupMembers, MirrorTo, Mode, RowOperation, Settings, Status},

@@ -4,16 +4,16 @@ use std::fs;
 
 use neighsteer::{
     cli::{
-        datapath::{StatsArgs, stats},
-        output::{Format, Output},
-        policy::BpffsArgs,
+        args::policy::BpffsArgs,
+        commands::datapath::{StatsArgs, run_stats},
+        output::{Format, print::Output},
     },
     datapath::{self, AttachOptions, Hook},
 };
 
 use crate::veth::*;
 
-fn run_stats(pair: &VethPair, format: Format) -> (String, anyhow::Result<()>) {
+fn stats(pair: &VethPair, format: Format) -> (String, anyhow::Result<()>) {
     let arguments = StatsArgs {
         interface: None,
         bpffs: BpffsArgs {
@@ -21,11 +21,8 @@ fn run_stats(pair: &VethPair, format: Format) -> (String, anyhow::Result<()>) {
         },
     };
     let mut bytes = Vec::new();
-    let mut output = Output {
-        format,
-        writer: &mut bytes,
-    };
-    let result = stats(&arguments, &mut output).map(drop);
+    let mut output = Output::new(format, &mut bytes);
+    let result = run_stats(&arguments, &mut output).map(drop);
     (String::from_utf8(bytes).unwrap(), result)
 }
 
@@ -34,7 +31,7 @@ fn empty_pin_directory_is_skipped() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     fs::create_dir(pair.version_dir().join("empty")).unwrap();
-    let (text, result) = run_stats(&pair, Format::Text);
+    let (text, result) = stats(&pair, Format::Text);
     result.unwrap();
     assert!(text.starts_with(UPLINK), "{text}");
     assert!(!text.contains("empty"), "{text}");
@@ -43,7 +40,7 @@ fn empty_pin_directory_is_skipped() {
     fs::create_dir_all(pair.version_dir().join("empty")).unwrap();
     let hint = "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, \
                    and so does an agent unless it has --datapath none\n";
-    let (text, _) = run_stats(&pair, Format::Text);
+    let (text, _) = stats(&pair, Format::Text);
     assert_eq!(text, hint);
 }
 
@@ -62,10 +59,10 @@ fn unreadable_counters_do_not_hide_other_interfaces() {
         let error = result.unwrap_err().to_string();
         assert!(error.contains("outside/counters is missing"), "{error}");
     };
-    let (text, result) = run_stats(&pair, Format::Text);
+    let (text, result) = stats(&pair, Format::Text);
     assert_failed(result);
     assert!(text.starts_with(UPLINK), "{text}");
-    let (text, result) = run_stats(&pair, Format::Json);
+    let (text, result) = stats(&pair, Format::Json);
     assert_failed(result);
     let interfaces: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!(interfaces.as_array().unwrap().len(), 1);

@@ -40,7 +40,7 @@ fn start_successor(rig: &Rig, flags: &[&str]) -> AgentProcess {
 }
 
 fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
-    neighsteer::agent::lock::holder_in(&rig.lab.state_directory()) == Some(agent.pid())
+    neighsteer::agent::process::lock::holder_in(&rig.lab.state_directory()) == Some(agent.pid())
 }
 
 fn wait_until_logged_twice(agent: &AgentProcess, text: &str) {

@@ -10,7 +10,7 @@ use std::{
     ops::Range,
 };
 
-use neighsteer::{agent::api::metrics::Samples, ids::Mac, redirect::COOKIE};
+use neighsteer::{agent::api::socket::Command, ids::Mac, redirect::COOKIE};
 use neighsteer_tests::{
     lab::{
         BOND_MEMBERS, BRIDGE, BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
@@ -388,7 +388,8 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     wait_for_output(&rig, &why, &stale, announce);
     eventually("two redirects in the metrics", || {
         announce();
-        let metrics = Samples::of_agent(&serde_json::from_value(rig.status())?).text()?;
+        let metrics = rig.lab.request(Command::Metrics)?;
+        let metrics: String = serde_json::from_value(metrics)?;
         anyhow::ensure!(
             metrics.contains("neighsteer_redirects{bridge=\"br-ex\"} 2"),
             "{metrics}"

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use neighsteer::agent::metrics;
+use neighsteer::agent::api::metrics;
 use neighsteer_tests::monitoring::{folder, queries};
 
 fn promtool(arguments: &[&str]) {

@@ -6,7 +6,6 @@
 //! `case.zip/worker-1.tar.gz/neighsteer-worker-1-20260101T000000Z`.
 //!
 //! This crate is internal to `neighsteer` and `kubectl neighsteer`, and its API is not stable.
-#![doc(hidden)]
 
 mod checksum;
 mod end_marker;
@@ -18,8 +17,6 @@ mod limits;
 mod place;
 mod plain_files;
 mod read;
-#[cfg(not(without_released))]
-mod released;
 mod row_file;
 mod search;
 mod streams;
@@ -27,8 +24,6 @@ mod streams;
 mod tests;
 mod walk;
 
-#[cfg(not(without_released))]
-pub use self::released::*;
 pub use self::{
     checksum::Checksums,
     error::Error,

@@ -19,7 +19,6 @@ const DIGITS: usize = 12;
 /// Expands to the short commit hash as an `Option<&'static str>`, or `None` if the source tree is
 /// neither a clone nor a `git archive` export. Uncommitted changes are ignored. Only works for
 /// packages directly under `userspace/`.
-#[doc(hidden)]
 #[proc_macro]
 pub fn commit(_: TokenStream) -> TokenStream {
     let package = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());

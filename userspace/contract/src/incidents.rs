@@ -24,7 +24,6 @@ pub struct Incidents<T = Text, I = Incident> {
 
 impl<T, I> Incidents<T, I> {
     /// Creates a report with no untracked incidents and no detection gaps.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(open: List<I>, resolved: List<I>) -> Self {
         Self {
@@ -36,14 +35,12 @@ impl<T, I> Incidents<T, I> {
     }
 
     /// Resolved incidents, most recent first.
-    #[doc(hidden)]
     #[must_use]
     pub const fn resolved(&self) -> &List<I> {
         &self.over
     }
 
     /// Returns the open and the resolved incidents.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_open_and_resolved(self) -> (List<I>, List<I>) {
         (self.open, self.over)

@@ -11,7 +11,6 @@
 //!
 //! This crate is internal to `neighsteer` and `kubectl neighsteer`. The JSON format is a public
 //! interface, but the Rust types are not.
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod audit;
@@ -25,8 +24,6 @@ pub mod manifest;
 pub mod need;
 pub mod neighbors;
 pub mod pause;
-#[cfg(not(without_released))]
-mod released;
 mod resubmits;
 pub mod status;
 mod text;
@@ -35,8 +32,6 @@ pub mod words;
 
 pub use neighsteer_common::ids::Mac;
 
-#[cfg(not(without_released))]
-pub use self::released::root::*;
 pub use self::{
     lists::{Count, List, TruncatedList},
     text::Text,

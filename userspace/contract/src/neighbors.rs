@@ -9,8 +9,6 @@ use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(not(without_released))]
-pub use crate::released::neighbors::*;
 use crate::{List, Mac, Text, TruncatedList, text::known_variant};
 
 /// An address on the external network, along with the hosts that claim it and the MACs this node
@@ -56,7 +54,6 @@ pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
 
 impl<T, Networks> Neighbor<T, Networks> {
     /// Networks whose gateway routers are currently resolving the address.
-    #[doc(hidden)]
     #[must_use]
     pub const fn requesting_networks(&self) -> &Networks {
         &self.asked_by
@@ -98,14 +95,12 @@ pub struct Claim<T = Text> {
 
 impl<T> Claim<T> {
     /// Number of ARP requests, NSs and RSs sent.
-    #[doc(hidden)]
     #[must_use]
     pub const fn requests(&self) -> u64 {
         self.asked
     }
 
     /// Number of requests, replies and announcements sent.
-    #[doc(hidden)]
     #[must_use]
     pub const fn frames(&self) -> u64 {
         self.asked + self.answered + self.announced

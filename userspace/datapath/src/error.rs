@@ -152,7 +152,6 @@ pub(crate) struct SharedBlock;
 
 impl DatapathError {
     /// Whether the program was not attached because the interface has a shared tc block.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_shared_block(&self) -> bool {
         matches!(self, Self::Refused { source, .. } if source.is::<SharedBlock>())

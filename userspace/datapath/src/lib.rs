@@ -55,24 +55,19 @@ pub mod netlink;
 mod other_versions;
 mod owners;
 pub mod packet;
-#[doc(hidden)]
 pub mod paths;
 pub mod pins;
 pub mod read;
 mod refusal;
-#[cfg(not(without_released))]
-mod released;
 mod renamed;
 mod requirements;
 
 pub use attach::{AttachOptions, Attached, Warning, attach};
-#[doc(hidden)]
 pub use attempts::{Destination, destinations};
 pub use detach::detach;
 pub use error::DatapathError;
 pub use events::{Event, events};
 pub use hook::{Hook, Mode};
-#[doc(hidden)]
 pub use mac_changes::{MacChange, MacChangeMaps, MacChanges};
 pub use neighsteer_common::abi::Direction;
 pub use pins::DEFAULT_BPFFS;

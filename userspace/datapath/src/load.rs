@@ -25,7 +25,6 @@ use nix::{
     time::{ClockId, clock_getres},
 };
 
-#[doc(hidden)]
 pub use super::refusal::{kernel_release, kernel_version};
 pub use super::requirements::check_preconditions;
 use super::{
@@ -44,7 +43,6 @@ const HAS_COARSE_CLOCK: &str = "HAS_COARSE_CLOCK";
 ///
 /// # Errors
 /// If [`check_preconditions`] fails, or the kernel rejects a map or the program.
-#[doc(hidden)]
 pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
     check_preconditions()?;
     // Set a policy, because the verifier skips code that the settings disable.
@@ -69,7 +67,6 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
 
 /// Asks the kernel whether it has TCX, which vendors backport. Returns `None` if the kernel does not
 /// tell, as without the capability `NET_ADMIN`.
-#[doc(hidden)]
 #[must_use]
 pub fn has_tcx() -> Option<bool> {
     match SchedClassifier::query_tcx("lo", TcAttachType::Ingress) {
@@ -86,7 +83,6 @@ fn has_coarse_clock() -> bool {
 }
 
 /// Returns a loader that sets all of the programs' read-only globals.
-#[doc(hidden)]
 #[must_use]
 pub fn loader(settings: &Settings) -> EbpfLoader<'_> {
     // The coarse clock advances once in a jiffy, so its resolution tells `CONFIG_HZ`.

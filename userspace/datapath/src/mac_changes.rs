@@ -41,7 +41,6 @@ const TAG_OFFSET: usize = 12;
 /// MAC.
 ///
 /// The same MAC may be reported again, for example after each attachment.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MacChange {
     /// The first [`abi::EVENT_BYTES`] bytes of the Ethernet frame, with any stripped VLAN tag
@@ -57,7 +56,6 @@ pub struct MacChange {
 
 /// Reads an uplink's [`MacChange`] reports. There must be only one reader at a time, because each
 /// keeps its own position.
-#[doc(hidden)]
 pub struct MacChanges {
     ring: RingBuf<MapData>,
     losses: Array<MapData, u64>,
@@ -152,7 +150,6 @@ impl fmt::Debug for MacChanges {
 }
 
 /// Kernel IDs of the maps in which an interface reports MAC changes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MacChangeMaps {
     /// The ID of the ring buffer [`abi::MAC_CHANGES`].

@@ -62,7 +62,6 @@ setsockopt_impl!(
 );
 
 /// A frame captured by a [`NeighborSocket`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct CapturedFrame {
     /// The interface that received or sent the frame.
@@ -110,7 +109,6 @@ impl NeighborSocket {
     ///
     /// # Errors
     /// If the socket fails.
-    #[doc(hidden)]
     pub fn next_frame(&self, deadline: Instant) -> io::Result<Option<CapturedFrame>> {
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());

@@ -155,7 +155,6 @@ impl Paths {
     /// as `(tick, count)` in no particular order. Empty if the map cannot be read.
     ///
     /// Every tick of the last 17 s that had a frame is listed, and older ticks may be.
-    #[doc(hidden)]
     #[must_use]
     pub fn sent_frames(&self, family_of: IpAddr) -> Vec<(u32, u32)> {
         let index = match family_of {

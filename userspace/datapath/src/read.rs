@@ -34,8 +34,6 @@ use super::{
     owners::{self, PinDirectory},
     pins::{self, Pins},
 };
-#[cfg(not(without_released))]
-pub use crate::released::read::*;
 
 /// The flags argument of a plain BPF map lookup.
 const NO_FLAGS: u64 = 0;
@@ -196,7 +194,6 @@ pub struct Sender {
 
 impl Sender {
     /// Frame counts, as `[requests, unicast replies, announcements]`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn frames_by_role(&self) -> [u64; 3] {
         [self.asked, self.answered, self.announced]

@@ -2,7 +2,6 @@
 //! proxies, certificates and credential plugins differently.
 //!
 //! This crate is internal to the agent and `kubectl neighsteer`, and its API is not stable.
-#![doc(hidden)]
 
 mod config;
 mod connect;
@@ -11,8 +10,6 @@ mod error;
 mod parse;
 mod proxy;
 mod redact;
-#[cfg(not(without_released))]
-mod released;
 mod tls;
 mod warning;
 

@@ -17,15 +17,11 @@ mod merge;
 mod node_health;
 mod older_agents;
 mod output;
-#[cfg(not(without_released))]
-mod released;
 mod text;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-#[cfg(not(without_released))]
-pub use released::*;
 
 /// Runs the plugin with the current process's arguments.
 #[must_use]
@@ -34,7 +30,6 @@ pub fn run() -> ExitCode {
 }
 
 /// Like [`run`], but takes the commit the binary was built from.
-#[doc(hidden)]
 #[must_use]
 pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
     let words: Vec<_> = std::env::args_os()

@@ -9,8 +9,6 @@
 pub mod agent;
 pub mod cli;
 mod one_line;
-#[cfg(not(without_released))]
-mod released;
 
 pub use neighsteer_common::{ids, plain_file};
 use neighsteer_contract::words;
@@ -23,8 +21,6 @@ pub use neighsteer_ovn::{
 };
 pub use neighsteer_ovsdb as ovsdb;
 pub use neighsteer_sources as sources;
-#[cfg(not(without_released))]
-pub use released::root::*;
 
 #[cfg(test)]
 use neighsteer_ovn::fixtures;

@@ -12,7 +12,6 @@ const TAG_PRESENT: u16 = 0x1000;
 ///
 /// It is stored in [`Action::Other`] as a string in ovs-ofctl syntax. Use `into` and
 /// [`Self::from_action`] to convert between the two.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtraAction {
     /// Like [`Action::Flood`], but also outputs to ports with no-flood.

@@ -13,7 +13,6 @@ impl Cookie {
     const OWN: u64 = 0x6e65_6967;
 
     /// Creates a neighsteer cookie with the four ASCII characters in `name` as its lower 32 bits.
-    #[doc(hidden)]
     #[must_use]
     pub const fn own(name: [u8; 4]) -> Self {
         Self(Self::OWN << 32 | u32::from_be_bytes(name) as u64)
@@ -21,7 +20,6 @@ impl Cookie {
 
     /// Returns `true` if the cookie belongs to neighsteer. This includes flows created by its
     /// `learn` actions.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_own(self) -> bool {
         self.0 >> 32 == Self::OWN

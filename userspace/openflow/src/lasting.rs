@@ -20,7 +20,6 @@ const PCP: u16 = 0xe000;
 const UNASSIGNED_ARP_OPCODE: u16 = 255;
 
 /// Returns the hard timeout for a lasting flow in seconds, or 0 for no timeout.
-#[doc(hidden)]
 pub type HardTimeout = fn(&Flow) -> u16;
 
 /// A flow's timeouts in seconds. Zero disables a timeout.
@@ -75,7 +74,6 @@ impl Tci {
 /// for tagged packets.
 ///
 /// The flow matches an unassigned ARP opcode, so it doesn't affect traffic.
-#[doc(hidden)]
 #[must_use]
 pub fn pcp_flow(cookie: Cookie) -> Flow {
     Flow {

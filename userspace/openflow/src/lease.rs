@@ -14,7 +14,6 @@ const MARK: u32 = 0x6e65_6967;
 ///
 /// Running the action again resets the timeout and, unlike a flow-mod, doesn't trigger
 /// revalidation. The switch deletes the learnt flow once the last flow with this action is removed.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// The table to add the learnt flow to.

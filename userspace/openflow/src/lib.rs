@@ -15,11 +15,8 @@ mod matching;
 mod meter_reader;
 mod packet_in_rate;
 mod parse;
-#[doc(hidden)]
 pub mod pipeline;
 mod pipeline_flow;
-#[cfg(not(without_released))]
-mod released;
 mod rewrite;
 mod rewrite_flow;
 mod session;
@@ -33,24 +30,17 @@ pub use changes::{FlowChanges, diff};
 pub use description::{Meter, PortDescription};
 pub use error::SwitchError;
 pub use event::{FlowEvent, FrameCopy, PortEvent};
-#[doc(hidden)]
 pub use extra_action::ExtraAction;
 pub use flow::{Action, Flow, FlowKey, InstalledFlow};
 pub use ids::{Cookie, Port};
-#[doc(hidden)]
 pub use lasting::{HardTimeout, pcp_flow};
 pub use learn::{LearnReply, Request};
-#[doc(hidden)]
 pub use lease::Lease;
 pub use matching::{Match, Protocol};
-#[doc(hidden)]
 pub use meter_reader::MeterReader;
 pub use neighsteer_common::ids::{Mac, OfPort};
 pub use packet_in_rate::PACKET_IN_RATE;
 pub use parse::{ParseFlowError, parse_dump};
-#[cfg(not(without_released))]
-#[doc(hidden)]
-pub use released::FlowCounter;
 pub use rewrite::RewriteTable;
 pub use rewrite_flow::{Rewrite, RewriteFlow};
 pub use switch::Switch;

@@ -79,7 +79,6 @@ pub(crate) const MULTICAST: &str = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00";
 
 impl Match {
     /// Returns a match for all broadcast and multicast frames.
-    #[doc(hidden)]
     #[must_use]
     pub fn multicast() -> Self {
         Self {

@@ -50,7 +50,6 @@ impl Switch {
     }
 
     /// Makes this client add flows in a form that ovnkube-node's `replace-flows` leaves in place.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lasting_flows(mut self, hard_timeout: HardTimeout) -> Self {
         self.lasting_hard_timeout = Some(hard_timeout);
@@ -60,7 +59,6 @@ impl Switch {
     /// Sets the idle timeout for lasting flows in seconds, with 0 meaning no timeout. A flow with
     /// an idle timeout is only installed for frames without a VLAN priority, because the half for
     /// the remaining frames would stay idle and expire.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_idle_timeout(mut self, idle_timeout: fn(&Flow) -> u16) -> Self {
         self.idle_timeout = idle_timeout;
@@ -68,7 +66,6 @@ impl Switch {
     }
 
     /// Returns whether this client adds lasting flows.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_lasting_flows(&self) -> bool {
         self.lasting_hard_timeout.is_some()
@@ -174,7 +171,6 @@ impl Switch {
     ///
     /// # Errors
     /// Fails if the bridge is unreachable or rejects a request.
-    #[doc(hidden)]
     pub async fn resubmit(&self, bridge: &str, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         session.send(Request::Resubmit { table, frame })?;
@@ -384,7 +380,6 @@ impl Switch {
     ///
     /// # Errors
     /// Fails if the bridge is unreachable or rejects a request.
-    #[doc(hidden)]
     pub async fn blocked_ports(
         &self,
         bridge: &str,

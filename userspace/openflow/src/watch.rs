@@ -133,7 +133,6 @@ impl FlowWatch {
     ///
     /// # Errors
     /// Fails if the bridge is unreachable or rejects a request. Events may then be lost.
-    #[doc(hidden)]
     pub async fn write(&mut self, switch: &Switch, flows: &[Flow]) -> Result<(), SwitchError> {
         self.session.restart_timeout();
         self.session.send(Request::OpenBundle)?;
@@ -183,7 +182,6 @@ impl FrameWatch {
     ///
     /// # Errors
     /// Fails if the frame is too long for a message.
-    #[doc(hidden)]
     pub fn output_local(&mut self, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::OutputLocal(frame)).map(drop)
     }
@@ -193,7 +191,6 @@ impl FrameWatch {
     ///
     /// # Errors
     /// Fails if the frame is too long for a message.
-    #[doc(hidden)]
     pub fn resubmit(&mut self, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
         self.session
             .send(Request::Resubmit { table, frame })
@@ -204,14 +201,12 @@ impl FrameWatch {
     ///
     /// # Errors
     /// Fails if the request cannot be encoded.
-    #[doc(hidden)]
     pub fn barrier(&mut self) -> Result<(), SwitchError> {
         self.barrier_xid = Some(self.session.send(Request::Barrier)?);
         Ok(())
     }
 
     /// Returns how many queued bytes have not been written to the bridge yet.
-    #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.session.backlog()
@@ -247,7 +242,6 @@ impl<E> Watch<E> {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    #[doc(hidden)]
     pub async fn next_or_barrier(&mut self) -> Result<Option<E>, SwitchError> {
         loop {
             if let Some(event) = self.pending.pop_front() {

@@ -17,18 +17,13 @@
 #![forbid(unsafe_code)]
 
 mod base;
-#[doc(hidden)]
 pub mod diagnosis;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
-#[doc(hidden)]
 pub mod healing;
 mod mirroring;
 mod model;
-#[doc(hidden)]
 pub mod neighbours;
-#[cfg(not(without_released))]
-mod released;
 mod resolving;
 mod steering;
 
@@ -40,12 +35,9 @@ pub use self::{
     resolving::scans,
     steering::{plan, redirect, stand_down},
 };
-#[doc(hidden)]
 pub use self::{
     diagnosis::node_checks, mirroring::shared_lookup, model::constants, resolving::resolver,
 };
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;
-#[cfg(not(without_released))]
-pub use released::root::*;

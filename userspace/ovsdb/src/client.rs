@@ -160,7 +160,6 @@ impl Client {
     }
 
     /// Returns the most recently connected server, or `None` if the client has never connected.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_remote(&self) -> Option<Remote> {
         self.shared.last_remote()

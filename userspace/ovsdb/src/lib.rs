@@ -7,7 +7,6 @@ mod connection;
 pub mod details;
 mod driver;
 mod error;
-#[doc(hidden)]
 pub mod file;
 mod lock;
 mod lock_state;

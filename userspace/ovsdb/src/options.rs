@@ -46,10 +46,6 @@ pub struct Options {
     pub dedicated_writer: bool,
     /// The delay after all remotes have failed, before they are tried again.
     pub backoff: Backoff,
-    /// Unused: the client never calls this function. The field exists for compatibility with
-    /// earlier releases.
-    #[deprecated(note = "never called; omit this field")]
-    pub on_step: fn(usize),
 }
 
 impl Options {
@@ -79,8 +75,6 @@ impl Options {
             max_in_flight: 32,
             dedicated_writer: false,
             backoff: Backoff::default(),
-            #[expect(deprecated, reason = "the field stays for callers that set it")]
-            on_step: |_| {},
         }
     }
 }

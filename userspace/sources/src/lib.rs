@@ -9,8 +9,6 @@ mod error;
 mod feed;
 mod files;
 mod kubernetes;
-#[cfg(not(without_released))]
-mod released;
 
 use std::path::PathBuf;
 
@@ -22,8 +20,6 @@ use kubernetes::access::ClientFactory;
 pub use kubernetes::{ApiTimeouts, EgressIpReader, NodeEvent, Reporter};
 use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
-#[cfg(not(without_released))]
-pub use released::*;
 
 /// The source of Node and `UplinkState` objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +65,6 @@ pub fn start(config: SourceConfig) -> Result<NodeFeed, SourceError> {
 ///
 /// # Errors
 /// See [`start`].
-#[doc(hidden)]
 pub fn start_with_timeouts(
     config: SourceConfig,
     timeouts: ApiTimeouts,

@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::Context as _;
 use neighsteer::{
-    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
+    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
     ovsdb::{
         Change, Clause, Client, Event, Function, MonitorRequest, Operation, OperationResult,
         Options, Remote, TableRequest, TransactError, Uuid,

@@ -69,7 +69,6 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
 ///
 /// # Errors
 /// See [`attach`].
-#[doc(hidden)]
 pub fn attach_member(
     options: &AttachOptions,
     bond: &[String],

@@ -8,7 +8,6 @@ pub(crate) mod filter;
 mod link;
 mod message;
 mod neighbour;
-#[doc(hidden)]
 pub mod neighbour_tables;
 mod neighbour_watch;
 #[cfg(test)]
@@ -18,17 +17,12 @@ mod socket;
 mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
-#[doc(hidden)]
 pub use filter::{has_shared_block, is_in_clsact};
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};
-#[doc(hidden)]
 pub use link::{carrier, vlans};
 pub use neighbour::neighbours;
-#[doc(hidden)]
 pub use neighbour::{all_neighbours, replace_neighbour};
-#[doc(hidden)]
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
-#[doc(hidden)]
 pub use route::{KernelRoute, route_to};
 pub use watch::{LinkWatch, LinkWatchEnded};

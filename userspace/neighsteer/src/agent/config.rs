@@ -11,8 +11,6 @@ use neighsteer_common::Validate;
 
 use super::mode::HostConfig;
 pub use crate::mirror::MirrorTo;
-#[cfg(not(without_released))]
-pub use crate::released::{config::AgentConfig, sockets::*};
 use crate::{
     datapath::Hook,
     mirror::Settings,

@@ -29,6 +29,3 @@ pub use dpu::host_agent::interfaces as observed_interfaces;
 pub(crate) use driver::run_with;
 pub use errors::format_error_chain;
 pub use mode::{HostConfig, ModeError, NodeMode};
-
-#[cfg(not(without_released))]
-pub use crate::released::agent::*;

@@ -23,8 +23,6 @@ use self::{
         terminal::{Terminal, print_to_stderr},
     },
 };
-#[cfg(not(without_released))]
-pub use crate::released::cli::*;
 
 /// How long to wait for blocking threads after a command finishes, so that a hung file read or
 /// credential plugin can't keep the process alive.
@@ -201,7 +199,6 @@ pub fn main() -> ExitCode {
 }
 
 /// Like [`main`], but includes the build's commit in the version output.
-#[doc(hidden)]
 #[must_use]
 pub fn main_with_commit(commit: Option<&str>) -> ExitCode {
     let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)))

@@ -285,7 +285,6 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
 
 impl Action {
     /// Returns `ADDRESS` if this action was read from a bridge, and is `ct(nat(src=ADDRESS))`.
-    #[doc(hidden)]
     #[must_use]
     pub fn snat_address(&self) -> Option<IpAddr> {
         // The raw bytes of `NXAST_CT`, and of `NXAST_NAT` up to its flags.

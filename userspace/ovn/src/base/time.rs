@@ -19,10 +19,6 @@ impl Millis {
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
-
-    pub(crate) fn signed(self) -> i64 {
-        i64::try_from(self.0).unwrap_or(i64::MAX)
-    }
 }
 
 /// The current time according to both the monotonic clock and the wall clock.

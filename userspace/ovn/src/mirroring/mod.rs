@@ -2,7 +2,6 @@
 //! nodes.
 
 pub mod mirror;
-#[doc(hidden)]
 pub mod shared_lookup;
 pub mod statics;
 pub mod writer;

@@ -2,8 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-#[cfg(not(without_released))]
-pub use crate::released::frames::*;
 use crate::{ids::Mac, model::topology::BridgeGroup};
 
 const TYPE_VLAN: u16 = 0x8100;
@@ -89,7 +87,6 @@ impl NeighbourMessage {
 
     /// Builds an ARP request or NS for `ip`, unicast from this node to `mac`. Returns `None` if the
     /// node lacks an address in that family.
-    #[doc(hidden)]
     #[must_use]
     pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
         Self::request(group, ip)?.to_frame_for(mac)
@@ -123,7 +120,6 @@ impl NeighbourMessage {
     ///
     /// # Errors
     /// See [`to_frame`](Self::to_frame).
-    #[doc(hidden)]
     pub fn to_unicast_frame(self, mac: Mac) -> Result<Vec<u8>, FrameError> {
         let mut frame = match (self.message, self.ip, self.to) {
             (Message::NeighborSolicitation, IpAddr::V6(from), IpAddr::V6(to)) => {

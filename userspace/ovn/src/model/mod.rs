@@ -1,7 +1,6 @@
 //! The agent's in-memory model of its environment: OVN database rows, bridges and their gateway
 //! routers, routes, and cluster nodes.
 
-#[doc(hidden)]
 pub mod constants;
 pub mod frames;
 pub mod gateway;

@@ -318,7 +318,6 @@ impl NeighbourTable {
     }
 
     /// Whether a row's new `mac` may come from a stray reply that the table has not seen yet.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_lack_stray_reply(&self, ip: IpAddr, mac: Mac, now: Millis) -> bool {
         let entry = self.entry(ip);
@@ -395,17 +394,6 @@ impl NeighbourTable {
             };
             Some((*ip, at))
         })
-    }
-
-    /// Returns the node addresses that wait for a verification, each with its claimant and the time.
-    #[cfg(not(without_released))]
-    pub(crate) fn disputes(&self) -> impl Iterator<Item = (IpAddr, Mac, Millis)> {
-        self.entries
-            .iter()
-            .filter_map(|(ip, entry)| match entry.state {
-                State::Disputed { claimant, due, .. } => Some((*ip, claimant, due)),
-                _ => None,
-            })
     }
 }
 

@@ -1,6 +1,5 @@
 //! Handles the ARP requests and NS sent by followers, and rate-limits followers that scan the
 //! network.
 
-#[doc(hidden)]
 pub mod resolver;
 pub mod scans;

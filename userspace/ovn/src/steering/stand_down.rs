@@ -3,8 +3,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-#[cfg(not(without_released))]
-pub use crate::released::stand_down::*;
 use crate::steering::plan::{Gates, Install};
 
 /// Who is steering a bridge, according to the latest check of its flows.

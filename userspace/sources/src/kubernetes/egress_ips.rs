@@ -22,7 +22,6 @@ const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 
 /// Reads which node each EgressIP is assigned to.
-#[doc(hidden)]
 pub struct EgressIpReader {
     client_factory: ClientFactory,
     client: Option<ApiClient>,

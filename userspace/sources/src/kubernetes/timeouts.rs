@@ -5,7 +5,6 @@ use std::time::Duration;
 use neighsteer_common::backoff::Backoff;
 
 /// The timeouts and retry intervals for a Kubernetes API server.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiTimeouts {
     /// The delay between failed attempts.

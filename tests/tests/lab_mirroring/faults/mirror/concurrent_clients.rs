@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use neighsteer::{
-    agent::databases::MAC_BINDING,
+    agent::db::connect::MAC_BINDING,
     ovsdb::{Clause, Client, Operation, Uuid},
 };
 use neighsteer_tests::{

@@ -22,7 +22,7 @@ use std::{
 use neighsteer::{
     agent::{
         clock::Clock,
-        databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
+        db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
     },
     mirror::{BindingRow, GroupMembers, RowOperation, Settings, Status, recompute},
     ovsdb::{

@@ -4,7 +4,9 @@
 //! The writer collects changes for a short period, called a window, and then commits the net
 //! result.
 
-use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
+use neighsteer::{
+    agent::db::connect::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _,
+};
 use neighsteer_tests::static_rows::StaticWriter;
 
 use super::{

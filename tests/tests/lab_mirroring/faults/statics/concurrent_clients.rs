@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use neighsteer::{
-    agent::databases::STATIC_MAC_BINDING,
+    agent::db::connect::STATIC_MAC_BINDING,
     ovsdb::{Clause, Client, Operation, OperationResult},
     statics::Mode,
 };

@@ -17,7 +17,7 @@ use std::{
 };
 
 use neighsteer::{
-    agent::databases::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
+    agent::db::connect::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
     ids::Mac,
     ovsdb::{Client, LockState, Remote, Row, SessionError, TableRequest, Uuid},
     statics::{

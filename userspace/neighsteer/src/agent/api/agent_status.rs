@@ -19,7 +19,7 @@ use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup}
 use serde::{Deserialize, Serialize};
 
 use super::obsolete_fields;
-pub use crate::agent::ebpf::datapath_status::DatapathStatus;
+pub(crate) use crate::agent::ebpf::datapath_status::DatapathStatus;
 use crate::{
     agent::{
         bindings::{
@@ -328,7 +328,7 @@ pub(crate) fn host_name() -> String {
 /// The state of one database connection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DatabaseStatus {
+pub(crate) struct DatabaseStatus {
     /// Whether a snapshot has arrived at least once.
     pub synced: bool,
     /// Whether the database is currently connected.
@@ -346,7 +346,7 @@ pub struct DatabaseStatus {
 /// The gateway routers that share one bridge.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GroupStatus {
+pub(crate) struct GroupStatus {
     /// The bridge's name.
     pub bridge: String,
     /// The MAC that the gateway routers share.
@@ -413,7 +413,7 @@ impl GroupStatus {
     /// Builds the status for `group`. `no_drop` is the reason, if any, that invalid frames can't be
     /// dropped before they reach the bridge.
     #[must_use]
-    pub fn new(group: &BridgeGroup, no_drop: Option<StaticStr>) -> Self {
+    pub(crate) fn new(group: &BridgeGroup, no_drop: Option<StaticStr>) -> Self {
         Self {
             no_drop,
             bridge: group.bridge.to_string(),

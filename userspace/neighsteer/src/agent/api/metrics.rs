@@ -17,8 +17,6 @@ use prometheus_client::{
 use super::agent_status::AgentStatus;
 use crate::agent::bindings::resolvers;
 use crate::agent::healing;
-#[cfg(not(without_released))]
-pub use crate::released::metrics::*;
 
 /// The declaration of one metric.
 #[derive(Clone, Copy, Debug)]
@@ -256,7 +254,6 @@ const CPU: Metric = counter(
 
 /// All metrics, in output order. New ones must be appended, because the released `ALL` constant is
 /// a prefix of this list.
-#[doc(hidden)]
 pub const METRICS: &[Metric] = &[
     BUILD_INFO,
     STEERING,

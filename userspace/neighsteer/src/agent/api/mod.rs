@@ -12,6 +12,4 @@ pub(crate) mod problems;
 mod readiness;
 pub mod socket;
 
-#[cfg(not(without_released))]
-pub use crate::released::status;
 pub(crate) mod warnings;

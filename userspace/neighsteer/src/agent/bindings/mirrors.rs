@@ -9,8 +9,6 @@ use std::{
 };
 
 use super::obstacle::WriteHealth;
-#[cfg(not(without_released))]
-pub use crate::released::mirrors::*;
 use crate::{
     agent::{
         clock::Clock,
@@ -95,7 +93,6 @@ impl Mirrors {
     }
 
     /// Like [`for_bridge`](Self::for_bridge), to pass the mirror decisions and requests.
-    #[doc(hidden)]
     pub fn for_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
         self.set.mirrors.get_mut(bridge)
     }
@@ -141,7 +138,6 @@ impl Mirrors {
     }
 
     /// Sets the `--mirror` value and packet-in availability for each bridge.
-    #[doc(hidden)]
     pub fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
         self.modes = modes;
         self.apply_modes();
@@ -172,7 +168,6 @@ impl Mirrors {
     }
 
     /// Sets which bridges use the shared lookup and which `(port, neighbour)` pairs need a row.
-    #[doc(hidden)]
     pub fn set_shared_lookup(
         &mut self,
         active_bridges: &BTreeSet<Arc<str>>,

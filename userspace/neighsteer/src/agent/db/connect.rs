@@ -11,8 +11,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-#[cfg(not(without_released))]
-pub use crate::released::connect::*;
 use crate::{
     agent::{
         config::{Connection, with_alternative_sockets},

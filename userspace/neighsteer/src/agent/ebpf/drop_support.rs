@@ -2,8 +2,6 @@
 
 use neighsteer_common::Validate;
 
-#[cfg(not(without_released))]
-pub use crate::released::drop_support::*;
 use crate::{
     agent::{config::Config, model::Model},
     datapath::Hook,

@@ -71,9 +71,6 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-#[cfg(not(without_released))]
-pub use crate::released::monitor::*;
-
 /// If no FDB read succeeds for this long, ovs-vswitchd or the agent is considered stalled. FDBs are
 /// normally read every 2 s.
 const STALL_MS: u64 = 4_000;

@@ -137,19 +137,6 @@ pub(crate) async fn task<F: Future>(name: &'static str, future: F) -> F::Output 
     .await
 }
 
-/// Awaits `agent` and ignores the other arguments.
-///
-/// # Errors
-/// Never fails.
-#[deprecated(note = "it does nothing: await the agent itself, which feeds systemd and `/healthz`")]
-pub async fn watched<T>(
-    agent: impl Future<Output = T>,
-    _follows_hang: bool,
-    _hung: impl FnOnce() + Send + 'static,
-) -> io::Result<T> {
-    Ok(agent.await)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,9 +27,6 @@ use tokio::{
 
 pub use record::BridgeSteering;
 
-#[cfg(not(without_released))]
-pub use crate::released::steering::*;
-
 use self::task::BridgeTask;
 use super::state::BridgeState;
 pub(crate) use shared::Managers;

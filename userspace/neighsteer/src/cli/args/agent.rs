@@ -33,7 +33,7 @@ use crate::{
 
 /// The agent's settings, as flags of `agent`, `doctor` and `config show`.
 #[derive(Clone, Debug, clap::Args)]
-pub struct AgentSettings {
+pub(crate) struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
     /// Heal stale MACs: probe next hops in use and silent neighbours, and announce EgressIPs that
@@ -192,7 +192,7 @@ fn parse_loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
 /// size limits.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
-pub struct MirrorArgs {
+pub(crate) struct MirrorArgs {
     /// Which routers get a row for a known neighbour. auto: those that keep using it, while the
     /// others share one row. all: every router. asked: those that resolve it. Every router gets
     /// rows for its next hops
@@ -259,7 +259,7 @@ pub struct MirrorArgs {
 
 /// The values of `--datapath`: where the eBPF program attaches to the uplink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum HookArg {
+pub(crate) enum HookArg {
     /// TCX, or clsact before Linux 6.6
     Tc,
     /// XDP, which sees frames before Open vSwitch's userspace datapath does

@@ -17,7 +17,7 @@ type List<T> = Vec<T>;
 /// The flags for connecting to the three databases and to ovs-vswitchd.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Connections")]
-pub struct ConnectionArgs {
+pub(crate) struct ConnectionArgs {
     /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`.
     /// Separate cluster members with commas
     #[arg(
@@ -95,7 +95,7 @@ impl ConnectionArgs {
 
 /// The flag `--state-dir`, by which commands also find the running agent.
 #[derive(Clone, Debug, clap::Args)]
-pub struct StateArgs {
+pub(crate) struct StateArgs {
     /// The agent's directory for its state file, lock and control socket
     #[arg(
         long,

@@ -13,7 +13,7 @@ use crate::{
 /// The flags that say whether this machine is a full node, a DPU or the host of a DPU.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Kind of node")]
-pub struct HostArgs {
+pub(crate) struct HostArgs {
     /// Use full if the host, Open vSwitch and OVN are all on this machine. Use dpu on a DPU, where
     /// the host is behind a representor (IPv4 only). Use dpu-host on a host whose Open vSwitch and
     /// OVN are on the DPU

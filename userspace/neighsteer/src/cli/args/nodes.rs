@@ -18,7 +18,7 @@ use crate::{
 /// The flags for reading Node objects and for static bindings of node IPs.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Where to read the other nodes' addresses and MACs: `kubernetes`, or a file or directory of
     /// manifests. They are in Node objects, or in UplinkState objects for a node's extra uplinks
     /// [default: none]

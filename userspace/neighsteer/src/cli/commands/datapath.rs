@@ -6,8 +6,6 @@ use std::{io, path::Path, time::Duration};
 use neighsteer_common::{Decision, Validate};
 use serde::Serialize;
 
-#[cfg(not(without_released))]
-pub use crate::released::output::stats;
 use crate::{
     agent::dpu::sysfs,
     cli::{
@@ -182,7 +180,7 @@ struct Stats {
 /// # Errors
 /// Fails if nothing is attached to the requested interface, the output cannot be written, or an
 /// interface's counters cannot be read. In the last case, the other interfaces are still printed.
-pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+pub fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
     let mut attachments = datapath::attachments(bpffs)?;
     for (interface, pins) in other_version_pins(bpffs)? {

@@ -37,7 +37,7 @@ Both commands wait up to 15 seconds for the change to take effect. The exit code
 Examples:
   neighsteer pause
   neighsteer resume --output json")]
-pub struct PauseArgs {
+pub(crate) struct PauseArgs {
     #[command(flatten)]
     state: StateArgs,
 }

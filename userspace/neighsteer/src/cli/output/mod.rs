@@ -2,11 +2,8 @@
 
 pub(crate) mod log;
 pub(crate) mod node;
-pub(crate) mod print;
+pub mod print;
 pub(crate) mod terminal;
-
-#[cfg(not(without_released))]
-pub use crate::released::output::Output;
 
 /// The format of what is printed on standard output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

@@ -15,7 +15,7 @@ use super::{
 use crate::one_line::on_one_line;
 
 /// A command's output stream and format. Use `write!` and `writeln!` to print text to it.
-pub(crate) struct Output<'a> {
+pub struct Output<'a> {
     /// The format selected by `--output`.
     pub(crate) format: Format,
     /// The destination: standard output, or a buffer in tests.
@@ -26,7 +26,7 @@ pub(crate) struct Output<'a> {
 
 impl<'a> Output<'a> {
     /// Creates an output without a node name.
-    pub(crate) fn new(format: Format, writer: &'a mut dyn Write) -> Self {
+    pub fn new(format: Format, writer: &'a mut dyn Write) -> Self {
         Self {
             format,
             writer,

@@ -25,13 +25,10 @@ use std::{net::IpAddr, sync::Arc};
 use serde::Serialize;
 
 pub use crate::model::frames::{Message, NeighbourMessage};
-#[cfg(not(without_released))]
-pub use crate::released::audit::*;
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
 pub use finding::{FanOut, Finding, Lookups, RouterRows};
 pub use mirrored::check_mirrored_rows;
-#[doc(hidden)]
 pub use no_flood::FollowerNoFlood;
 pub use observed::{Observed, PortNames};
 pub use traffic_kind::TrafficKind;
@@ -156,7 +153,6 @@ pub fn is_steered(observed: &Observed) -> bool {
 /// Whether the followers' ports must keep flooding enabled. They must if ovnkube-node relies on
 /// flooding to reach the routers, and no fallback flows would take over from lost steering flows, as
 /// with `--no-lasting-flows`.
-#[doc(hidden)]
 #[must_use]
 pub fn needs_floods(observed: &Observed) -> bool {
     ManagerBehaviours::from_flows(&observed.flows).relies_on_floods()
@@ -171,7 +167,6 @@ pub fn needs_floods(observed: &Observed) -> bool {
 ///
 /// The resolver is the part of the agent that handles followers' ARP requests and NS. Its lease is
 /// a flow that expires unless the agent renews it.
-#[doc(hidden)]
 #[must_use]
 pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let flows = || observed.flows.iter().map(|installed| &installed.flow);
@@ -225,7 +220,6 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
 /// the most routers. Returns nothing unless every finding is a fan-out caused by such a bypass.
 ///
 /// An ARP bypass is ovnkube-node's flow for the ARP requests or NS for one service address.
-#[doc(hidden)]
 #[must_use]
 pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficKind, Vec<u8>)> {
     let scope = ServiceScope::from_group(group);

@@ -140,7 +140,6 @@ impl Translation {
 
     /// Whether the frame is a request delivered only to the agent, which then forwards it with
     /// `NORMAL`.
-    #[doc(hidden)]
     #[must_use]
     pub fn ends_at_resolver(&self) -> bool {
         let visits = self.visits.iter().filter(|visit| visit.depth == 0);

@@ -100,21 +100,18 @@ impl Claim {
     }
 
     /// When this MAC last sent an announcement, accurate to one reading interval.
-    #[doc(hidden)]
     #[must_use]
     pub const fn last_announcement(&self) -> Option<Millis> {
         self.announced_at
     }
 
     /// Whether [`Self::last_announcement`] is the time of a reply that followed the announcement.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_announcement_dated_by_reply(&self) -> bool {
         self.is_announcement_dated_by_reply
     }
 
     /// When this MAC last sent a request, accurate to one reading interval.
-    #[doc(hidden)]
     #[must_use]
     pub const fn last_request(&self) -> Option<Millis> {
         self.requested_at

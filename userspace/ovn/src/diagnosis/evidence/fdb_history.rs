@@ -31,7 +31,6 @@ pub struct FdbSnapshot {
 
 impl FdbSnapshot {
     /// Describes a table that can hold `capacity` entries.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(
         entries: u64,
@@ -46,7 +45,6 @@ impl FdbSnapshot {
     }
 
     /// The maximum number of entries.
-    #[doc(hidden)]
     #[must_use]
     pub const fn capacity(&self) -> u64 {
         self.most
@@ -163,7 +161,6 @@ impl FdbHistory {
     }
 
     /// Whether a MAC has moved or is missing, or the table is nearly full.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_fault(&self) -> bool {
         !self.moving.is_empty() || !self.missing.is_empty() || self.last.is_nearly_full()

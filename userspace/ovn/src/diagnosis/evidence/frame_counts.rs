@@ -37,7 +37,6 @@ pub struct SenderCounts {
 
 impl SenderCounts {
     /// Creates zeroed counters for a MAC that claims an address.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(claimed_address: VlanAddress, mac: Mac) -> Self {
         Self {

@@ -54,7 +54,6 @@ impl NeighborTable {
     /// Stores the outgoing request counts for the next [`update`](Self::update). Pass `None` if
     /// they are unavailable. Replies from varying MACs are then treated as a dispute, unless they
     /// are the virtual MACs of load-sharing routers.
-    #[doc(hidden)]
     pub fn update_requests(&mut self, counts: Option<&[RequestCounts]>) {
         self.requests.update(counts, self.read_at);
     }
@@ -137,7 +136,6 @@ impl NeighborTable {
 
     /// Records that a broadcast ARP request or multicast NS for an address was sent between `start`
     /// and `end`.
-    #[doc(hidden)]
     pub fn note_broadcast(&mut self, key: VlanAddress, start: Millis, end: Millis) {
         if let Some(neighbour) = self.neighbours.get_mut(&key) {
             neighbour.note_broadcast(start, end);
@@ -145,7 +143,6 @@ impl NeighborTable {
     }
 
     /// Closes disputes where at most one host replied to a broadcast request.
-    #[doc(hidden)]
     pub fn close_repaired_disputes(
         &mut self,
         bindings: Option<Bindings<'_>>,
@@ -266,7 +263,6 @@ impl NeighborTable {
 
     /// The rate of incoming ARP and NDP frames at the last reading.
     #[must_use]
-    #[doc(hidden)]
     pub const fn frame_rate(&self) -> FrameRate {
         self.rate
     }

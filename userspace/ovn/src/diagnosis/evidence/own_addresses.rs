@@ -40,10 +40,8 @@ pub struct OwnAddresses {
     /// MACs used by the host or a router in the last 20 s, and when each was last seen.
     macs: BTreeMap<Mac, Millis>,
     /// The host's other interfaces.
-    #[doc(hidden)]
     pub interfaces: HostInterfaces,
     /// The addresses that this node sends from, although they may be another host's.
-    #[doc(hidden)]
     pub foreign_sources: Vec<ForeignSource>,
     pub(crate) node_objects: NodeObjects,
     /// When the host, a follower or the Node object started to disagree with the source router
@@ -55,7 +53,6 @@ impl OwnAddresses {
     /// Refreshes this node's MACs and the Node objects, and records whether they disagree. `nodes`
     /// includes this node's name, if known. Call this before
     /// [`update_conflicts`](Self::update_conflicts).
-    #[doc(hidden)]
     pub fn update_identity(
         &mut self,
         group: &BridgeGroup,

@@ -106,7 +106,6 @@ impl RequestTable {
 
     /// Records that a `why` probe finished. Its final requests may have been sent to an old MAC, so
     /// any reply since `started_at` is treated as answering all of them.
-    #[doc(hidden)]
     pub fn note_probe(&mut self, address: IpAddr, started_at: Millis) {
         if self.probes.len() < MAX_TARGETS {
             self.probes.insert(address, started_at);

@@ -28,7 +28,6 @@ pub struct BindingTable {
 
 impl BindingTable {
     /// Builds a table from `rows`.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_rows(rows: impl IntoIterator<Item = BindingRow>) -> Self {
         let mut table = Self::default();
@@ -64,14 +63,12 @@ impl BindingTable {
     }
 
     /// Returns the number of rows per port.
-    #[doc(hidden)]
     #[must_use]
     pub fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
         self.table.rows_by_port()
     }
 
     /// Looks up `address` in the router's bindings.
-    #[doc(hidden)]
     #[must_use]
     pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
         let with_router_as_source = self.for_routers([router]);
@@ -131,7 +128,6 @@ impl<'a> Bindings<'a> {
     }
 
     /// Attaches the bridge's redirects, which rewrite packets that routers send to an old MAC.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_redirects(self, redirects: &'a [Redirect]) -> Self {
         Self { redirects, ..self }
@@ -148,7 +144,6 @@ impl<'a> Bindings<'a> {
     }
 
     /// Returns the number of rows per port, including ports on other bridges. This scans every row.
-    #[doc(hidden)]
     #[must_use]
     pub fn rows_by_port(self) -> BTreeMap<Arc<str>, usize> {
         self.table().rows_by_port()
@@ -163,14 +158,12 @@ impl<'a> Bindings<'a> {
     }
 
     /// Returns the distinct MACs bound to an address, possibly including bindings on other bridges.
-    #[doc(hidden)]
     #[must_use]
     pub fn macs(self, address: IpAddr) -> BTreeSet<Mac> {
         self.table().macs(address)
     }
 
     /// Returns the addresses whose rows have several MACs. This scans every row.
-    #[doc(hidden)]
     pub fn addresses_with_several_macs(self) -> impl Iterator<Item = IpAddr> {
         self.table()
             .ips()
@@ -178,7 +171,6 @@ impl<'a> Bindings<'a> {
     }
 
     /// Returns each router's MAC for `address`, keyed by its port on the bridge.
-    #[doc(hidden)]
     #[must_use]
     pub fn macs_by_port(self, group: &BridgeGroup, address: IpAddr) -> BTreeMap<OfPort, Mac> {
         let macs: BTreeMap<_, _> = self.index().macs(address).into_iter().collect();

@@ -12,7 +12,6 @@ const SETTLE_MS: u64 = 4_000;
 
 impl FdbSnapshot {
     /// Whether the FDB is at least 90% full. Always false if its capacity is 0.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
         let capacity = self.capacity();

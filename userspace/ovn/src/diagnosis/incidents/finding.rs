@@ -105,7 +105,6 @@ impl Finding {
     }
 
     /// Whether this finding reports gateway routers with an old MAC for one or more neighbours.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_stale_routers(&self) -> bool {
         self.cause() == Cause::OldMac

@@ -48,7 +48,6 @@ pub struct Evidence<'a> {
 
 impl<'a> Evidence<'a> {
     /// Creates evidence with no mirror, no Node objects and no routers that miss frames.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(
         group: &'a BridgeGroup,
@@ -140,7 +139,6 @@ pub struct Inspection<'a> {
 
 impl<'a> Inspection<'a> {
     /// Creates the inspection of an observed bridge, with no bindings, requests or attempts.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(
         evidence: Evidence<'a>,
@@ -168,7 +166,6 @@ impl<'a> Inspection<'a> {
 
     /// Like [`diagnose_with`](Self::diagnose_with), for an uplink whose paths are not known.
     #[must_use]
-    #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
         self.diagnose_with(&IpTraffic::new(
             &|_| None,
@@ -179,7 +176,6 @@ impl<'a> Inspection<'a> {
 
     /// Runs the detectors and returns the bridge's current findings.
     #[must_use]
-    #[doc(hidden)]
     pub fn diagnose_with(&self, traffic: &IpTraffic<'_>) -> Vec<Finding> {
         let mut findings: Vec<_> = self.check_flood().into_iter().collect();
         findings.extend(self.check_lookup_limit());

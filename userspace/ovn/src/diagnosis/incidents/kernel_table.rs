@@ -21,7 +21,6 @@ pub struct KernelTable {
 
 impl KernelTable {
     /// Describes a table whose `gc_thresh3` is `capacity`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(family: &'static str, entries: u64, capacity: u64) -> Self {
         Self {

@@ -48,7 +48,6 @@ pub use self::{
     rate_limit::{MeterDrops, MeterHistory},
     tracker::{Incident, Incidents},
 };
-#[doc(hidden)]
 pub use self::{
     binding_growth::{BindingGrowth, RowCounts},
     kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
@@ -56,7 +55,6 @@ pub use self::{
     no_carrier::{Carrier, LinkState},
     unrepaired::Unrepaired,
 };
-#[doc(hidden)]
 pub use super::evidence::{
     ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostFault, HostInterfaces,
     HostLinks, HostTraffic, IpTraffic, ProbeReplies,
@@ -66,5 +64,3 @@ pub use super::evidence::{
     NeighborTable, Neighbour, OwnAddresses, RequestCounts, RequestTable, SenderCounts,
     UplinkCounts, VlanAddress,
 };
-#[cfg(not(without_released))]
-pub use crate::released::incident_types::*;

@@ -11,7 +11,6 @@ use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKin
 impl Inspection<'_> {
     /// Like [`list`](Self::list), but also reports when, and from which MACs, each neighbour
     /// answered ARP, NDP, TCP SYNs and pings.
-    #[doc(hidden)]
     #[must_use]
     pub fn records(
         &self,

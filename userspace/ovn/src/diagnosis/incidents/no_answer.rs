@@ -52,7 +52,6 @@ impl WaitingFollowers {
 
 impl Inspection<'_> {
     /// Returns the addresses that have an unanswered request or a follower waiting for a row.
-    #[doc(hidden)]
     #[must_use]
     pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
         let awaited = self

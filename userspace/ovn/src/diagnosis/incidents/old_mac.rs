@@ -31,7 +31,6 @@ const HOST: &str = "the host";
 impl Inspection<'_> {
     /// Leaves out the MACs in Node objects, unless static bindings are written from them: by this
     /// agent with `strategy`, or by OVN-Kubernetes' own steering. A stale one is harmless otherwise.
-    #[doc(hidden)]
     pub fn ignore_nodes_without_static_bindings(&mut self, strategy: Option<Strategy>) {
         let has_static_bindings = match self.mode {
             AgentMode::Observing => false,

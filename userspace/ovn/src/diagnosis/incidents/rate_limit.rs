@@ -103,14 +103,12 @@ impl MeterHistory {
     }
 
     /// Whether a meter for ARP or NDP has dropped packets in the last 10 s.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_drops(&self) -> bool {
         !self.meters.is_empty()
     }
 
     /// Whether `finding` indicates that a meter dropped frames the routers needed to learn from.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_caused(&self, finding: &Finding) -> bool {
         let subject: &str = &finding.diagnosis.subject;
@@ -151,7 +149,6 @@ impl MeterHistory {
     /// Like `take_findings`, but checks the rows on `bridges` to determine the impact and the
     /// findings in `others` to identify the cause. Short bursts are ignored unless they leave a
     /// router without a MAC.
-    #[doc(hidden)]
     pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
         let Some(busiest) = bridges
             .iter()

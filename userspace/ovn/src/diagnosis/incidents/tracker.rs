@@ -78,7 +78,6 @@ impl Incidents {
 
     /// Like [`update`](Self::update), but keeps an incident open if `is_unchecked` returns true for
     /// it, meaning that its check could not run this time.
-    #[doc(hidden)]
     pub fn update_partly(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,

@@ -73,7 +73,6 @@ pub struct Cost {
 
 impl Cost {
     /// Charges for `count` more iterations of ovs-vswitchd's main loop.
-    #[doc(hidden)]
     pub const fn add_loop_iterations(&mut self, count: usize) {
         self.turns += count;
     }

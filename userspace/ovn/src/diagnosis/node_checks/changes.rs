@@ -52,7 +52,6 @@ impl Traces {
 
     /// Returns the replies that a periodic round traces in place of a large fan-out: to the source
     /// and to one batch of followers. They show a change on the integration bridge.
-    #[doc(hidden)]
     pub fn single_replies(&mut self, subject: &Subject, round: usize) -> Vec<FollowerReply> {
         if self.is_steered() || !self.any_waits_for_change() {
             self.inputs.replies.clear();
@@ -76,7 +75,6 @@ impl Traces {
     }
 
     /// Marks the traces as outdated if the trace of one of [`Self::single_replies`] has changed.
-    #[doc(hidden)]
     pub fn invalidate_if_reply_changed(
         &mut self,
         reply: &FollowerReply,

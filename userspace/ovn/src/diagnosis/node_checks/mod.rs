@@ -39,5 +39,3 @@ pub use self::{
     unchecked::{Input, Unchecked},
     verdict::{load, verdict},
 };
-#[cfg(not(without_released))]
-pub use crate::released::node_checks::*;

@@ -105,7 +105,6 @@ pub struct Traces {
 impl Traces {
     /// Returns `true` if `probe` is too expensive to trace periodically, because it is copied to
     /// many routers. That excludes localnet floods, whose cost can change without any other sign.
-    #[doc(hidden)]
     #[must_use]
     pub fn waits_for_change(&self, probe: Probe) -> bool {
         self.summaries.get(&probe).is_some_and(|summary| {

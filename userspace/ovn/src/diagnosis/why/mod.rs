@@ -22,7 +22,6 @@ pub use self::{
     neighbor::{Agent, Egress, Evidence, OnWire, ReplyPath, StaticBinding, Steering},
     route::{Route, check_route},
 };
-#[doc(hidden)]
 pub use self::{
     host_route::HostRoute,
     neighbor::check_answers,

@@ -135,7 +135,6 @@ impl Egress {
     }
 
     /// Records whether the IP packet hits a `NORMAL` action.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
         self.is_switched = hits_normal;
@@ -171,7 +170,6 @@ impl ReplyPath {
     }
 
     /// Records whether the reply hits a `NORMAL` action.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
         self.is_switched = hits_normal;

@@ -59,7 +59,6 @@ pub struct RowComparison<'a> {
 ///
 /// Neighbours that are never mirrored are omitted: node addresses, addresses outside the external
 /// network, and all-zero or broadcast MACs.
-#[doc(hidden)]
 #[must_use]
 pub fn compare_rows<'a>(
     rows: &[&'a BindingRow],

@@ -80,7 +80,6 @@ pub struct Counters {
 
 impl Counters {
     /// ARP requests and NS that followers sent for unresolved neighbours.
-    #[doc(hidden)]
     #[must_use]
     pub const fn requests(&self) -> u64 {
         self.questions

@@ -108,7 +108,6 @@ impl GroupMembers {
     }
 
     /// The external ports of the source and the followers.
-    #[doc(hidden)]
     pub fn ports(&self) -> impl Iterator<Item = &Arc<str>> {
         self.source
             .iter()

@@ -57,14 +57,12 @@ pub struct Status {
 
 impl Status {
     /// The maximum number of neighbours copied to a follower.
-    #[doc(hidden)]
     #[must_use]
     pub const fn neighbour_limit(&self) -> usize {
         self.most_neighbours
     }
 
     /// The first ten neighbours whose MAC keeps changing.
-    #[doc(hidden)]
     #[must_use]
     pub fn flapping_neighbours(&self) -> &[FlappingNeighbour] {
         &self.moving

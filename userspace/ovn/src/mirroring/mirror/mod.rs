@@ -42,16 +42,12 @@ pub(crate) use binding_row::logical_port;
 pub use binding_row::{BindingRow, COLUMNS, RowSkip, TABLE};
 pub(crate) use binding_store::Table;
 pub use binding_write::{Batch, RowOperation, RowWrite};
-#[doc(hidden)]
 pub use compare::compare_rows;
 pub use compare::{RowComparison, RowState, recompute};
 pub use counters::{BadRows, Counters, Counts};
-#[cfg(not(without_released))]
-pub(crate) use decide::plausible_timestamp;
 pub use flaps::{FlappingNeighbour, NextHopMoved};
 pub use histogram::Histogram;
 pub use machine::Mirror;
-#[doc(hidden)]
 pub use machine::MirrorSet;
 pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
@@ -60,6 +56,3 @@ pub use mode::{MirrorTo, Mode, ModeStatus};
 pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
 pub(crate) use router_rows::RouterRows;
-
-#[cfg(not(without_released))]
-pub use crate::released::mirror::*;

@@ -99,7 +99,6 @@ impl Mode {
     }
 
     /// A warning if OVN is newer than all tested releases.
-    #[doc(hidden)]
     #[must_use]
     pub fn untested_version_warning(&self) -> Option<String> {
         let release = self.release()?;

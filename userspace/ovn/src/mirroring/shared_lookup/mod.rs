@@ -16,8 +16,6 @@ mod tests;
 mod used_pairs;
 mod wanted;
 
-#[cfg(not(without_released))]
-pub use crate::released::shared_lookup::*;
 pub use bridge_state::{Check, Lookup, LookupError};
 pub use lookup_flows::{
     COOKIE, LEASE_TABLE, METER_RATE, idle_timeout, is_exception, is_meter, meters,

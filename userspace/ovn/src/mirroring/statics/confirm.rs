@@ -60,7 +60,6 @@ fn is_trusted(addresses: &Addresses, is_in_family: fn(&IpAddr) -> bool) -> bool 
 
 /// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects, since some
 /// fabrics answer with their own MAC. Holds one entry per node address.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Confirmations {
     bridges: BTreeMap<Arc<str>, Addresses>,

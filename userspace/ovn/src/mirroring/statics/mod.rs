@@ -48,14 +48,12 @@ mod proptests;
 pub(crate) mod tests;
 
 pub use address_claims::WantedBinding;
-#[doc(hidden)]
 pub use confirm::Confirmations;
 #[cfg(test)]
 pub(crate) use keep_or_delete::StoredRow;
 pub use machine::{ConflictingRow, StaticBindings};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use node_macs::Failover;
-#[doc(hidden)]
 pub use node_macs::{NodeChange, NodeMacs};
 pub use recompute::{conflicting_rows, recompute};
 pub use static_row::{COLUMNS, StaticRow, TABLE};
@@ -70,5 +68,3 @@ pub use warning::Warning;
 pub use write_counters::{Counters, Writes};
 
 pub use crate::model::masquerade::Masquerade;
-#[cfg(not(without_released))]
-pub use crate::released::statics::*;

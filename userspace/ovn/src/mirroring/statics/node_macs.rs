@@ -56,7 +56,6 @@ pub struct Failover {
 }
 
 /// A change of a node's address that the neighbour table must learn of.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     /// The Node object has another MAC, or the address no longer gets static bindings.
@@ -67,7 +66,6 @@ pub enum NodeChange {
 
 /// The MACs of the nodes that get static bindings. Memory use is bounded by the number of node
 /// addresses.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeMacs {
     addresses: BTreeMap<Key, Address>,

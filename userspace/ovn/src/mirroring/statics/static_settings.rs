@@ -25,7 +25,6 @@ pub struct Settings {
 // The fields are released API and cannot be renamed, so these methods give them clearer names.
 impl Settings {
     /// Sets the batching window.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_batching(mut self, debounce_ms: u64, max_delay_ms: u64) -> Self {
         self.gather_ms = debounce_ms;
@@ -34,7 +33,6 @@ impl Settings {
     }
 
     /// Sets how long to wait for the OVSDB monitor to report a commit.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_report_wait_ms(mut self, wait_ms: u64) -> Self {
         self.unseen_ms = wait_ms;
@@ -42,7 +40,6 @@ impl Settings {
     }
 
     /// The quiet period after which changes are written.
-    #[doc(hidden)]
     #[must_use]
     pub const fn debounce_ms(&self) -> u64 {
         self.gather_ms

@@ -43,21 +43,18 @@ pub struct Status {
 
 impl Status {
     /// The number of foreign rows that map a node to the wrong MAC.
-    #[doc(hidden)]
     #[must_use]
     pub const fn conflicting_rows(&self) -> usize {
         self.in_the_way
     }
 
     /// The number of refused or contested rows that await a retry.
-    #[doc(hidden)]
     #[must_use]
     pub const fn rows_in_backoff(&self) -> usize {
         self.held
     }
 
     /// The number of ports where inserts are suspended.
-    #[doc(hidden)]
     #[must_use]
     pub const fn ports_in_backoff(&self) -> usize {
         self.barred_ports

@@ -37,7 +37,6 @@ pub struct BridgeBindings {
 
 impl BridgeBindings {
     /// This node's addresses on the bridge's network.
-    #[doc(hidden)]
     #[must_use]
     pub const fn own_addresses(&self) -> &BTreeSet<IpAddr> {
         &self.own

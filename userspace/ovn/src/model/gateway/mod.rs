@@ -23,10 +23,7 @@ pub use self::{
     pod_path::{Northbound, Path, Pod},
     role::Role,
 };
-#[doc(hidden)]
 pub use crate::model::routes::NextHops;
-#[cfg(not(without_released))]
-pub use crate::released::gateway::*;
 use crate::{
     ids::Mac,
     model::{
@@ -94,7 +91,6 @@ impl Gateway {
     }
 
     /// Sets the external and load-balancer addresses of the cluster's services.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_service_addresses(mut self, addresses: Arc<BTreeSet<IpAddr>>) -> Self {
         self.service_addresses = addresses;
@@ -102,7 +98,6 @@ impl Gateway {
     }
 
     /// Sets whether the node is in local gateway mode.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_local_mode(mut self, is_local_gateway_mode: bool) -> Self {
         self.is_local_gateway_mode = is_local_gateway_mode;
@@ -124,7 +119,6 @@ impl Gateway {
     }
 
     /// Sets the next hop classifications (gateway, ECMP member, cluster node and so on).
-    #[doc(hidden)]
     #[must_use]
     pub fn with_routes(mut self, next_hops: &NextHops) -> Self {
         self.next_hop_kinds.clone_from(next_hops);
@@ -132,7 +126,6 @@ impl Gateway {
     }
 
     /// Returns the addresses assigned to the bridge interface.
-    #[doc(hidden)]
     pub fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.host_addresses.iter().copied()
     }

@@ -15,6 +15,3 @@ mod tests;
 pub use choose::{PortLookup, Representors, SwitchPort};
 pub use configured::{ConfiguredRepresentors, HostRepresentor, is_interface_name};
 pub use port_name::{PortEndpoint, PortName};
-
-#[cfg(not(without_released))]
-pub use crate::released::representor::*;

@@ -96,7 +96,6 @@ impl Routing {
     }
 
     /// Adds tunnel endpoints to a southbound monitor request, as a source of node addresses.
-    #[doc(hidden)]
     #[must_use]
     pub fn add_southbound_tables(request: MonitorRequest) -> MonitorRequest {
         request.table(TableRequest::new(ENCAP, ["ip"]))
@@ -229,7 +228,6 @@ impl Routing {
 
     /// Returns the next hops on the group's external network, excluding the dummy masquerade next
     /// hop.
-    #[doc(hidden)]
     #[must_use]
     pub fn next_hops_on(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
         let on_link = &group.on_link;
@@ -241,7 +239,6 @@ impl Routing {
     }
 
     /// Returns the external SNAT addresses used by the group's routers.
-    #[doc(hidden)]
     #[must_use]
     pub fn snat_addresses(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
         let names: BTreeSet<_> = group.routers().map(|router| &router.name).collect();

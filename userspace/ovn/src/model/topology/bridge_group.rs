@@ -67,7 +67,6 @@ pub struct BridgeGroup {
 
 impl BridgeGroup {
     /// Returns the MAC of the bridge's local port, if it differs from the routers'.
-    #[doc(hidden)]
     #[must_use]
     pub const fn mismatched_host_mac(&self) -> Option<Mac> {
         self.other_mac
@@ -105,7 +104,6 @@ impl BridgeGroup {
 
     /// Returns the addresses by which to find the host's interface, such as an accelerated VF. Empty
     /// if the host uses the bridge's own interface.
-    #[doc(hidden)]
     #[must_use]
     pub fn addresses_off_bridge(&self) -> &[IpAddr] {
         match self.host {

@@ -55,7 +55,6 @@ pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology
 /// the bridges that need an answer, whether or not they have one.
 ///
 /// A caller that `only_observes` keeps a bridge whose FDB or settings contradict ovnkube-node's flows.
-#[doc(hidden)]
 #[must_use]
 pub fn build_with_answers(
     rows: &Rows,

@@ -16,7 +16,6 @@ use crate::{
 const TO_HOST_FLOW: (u8, u16) = (1, 10);
 
 /// A bridge whose host may be behind another port than `LOCAL`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostQuery {
     /// The bridge's name.
@@ -28,7 +27,6 @@ pub struct HostQuery {
 }
 
 /// The ports to which a bridge delivers the node's MAC.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostEvidence {
     /// The result of [`host_ports_in_flows`].
@@ -40,11 +38,9 @@ pub struct HostEvidence {
 }
 
 /// The evidence of each bridge that has been read.
-#[doc(hidden)]
 pub type HostAnswers = BTreeMap<HostQuery, HostEvidence>;
 
 /// Returns the ports to which ovnkube-node's flows send the host's packets for `mac`.
-#[doc(hidden)]
 #[must_use]
 pub fn host_ports_in_flows(installed: &[InstalledFlow], mac: Mac) -> BTreeSet<Port> {
     installed

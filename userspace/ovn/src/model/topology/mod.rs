@@ -34,23 +34,17 @@ mod uplink_path;
 use std::{collections::BTreeMap, sync::Arc};
 
 pub use crate::model::prefix::{ParsePrefixError, Prefix};
-#[cfg(not(without_released))]
-pub use crate::released::topology::*;
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
-#[doc(hidden)]
 pub use build::build_with_answers;
 pub use build::{build, build_on_dpu, is_mapped};
 pub use dpu::Dpu;
-#[doc(hidden)]
 pub use external_ports::{ExternalPort, external_ports};
 pub use host_endpoint::HostEndpoint;
-#[doc(hidden)]
 pub use host_evidence::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows};
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};
 pub use on_link::OnLink;
-#[doc(hidden)]
 pub use pod_ports::apply_row;
 pub use skip::{SkipReason, Skipped};
 pub use uplink_path::{UplinkInterface, UplinkPath};

@@ -15,7 +15,6 @@ use crate::{
 ///
 /// A row and the reference to it may arrive in either order. Whichever arrives second is reported
 /// as the change.
-#[doc(hidden)]
 pub fn apply_row(rows: &mut Rows, table: Table, uuid: Uuid, row: Option<&Row>) -> Applied {
     let before = relevant_part(rows, table, uuid);
     match rows.apply(table, uuid, row) {

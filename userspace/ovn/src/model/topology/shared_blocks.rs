@@ -8,7 +8,6 @@ use crate::model::rows::Rows;
 
 impl Topology {
     /// Marks each uplink that has one of these `interfaces` as not counted, while `hw-offload` is on.
-    #[doc(hidden)]
     pub fn exclude_shared_blocks(&mut self, rows: &Rows, interfaces: &BTreeSet<String>) {
         if !self.hardware_offload {
             return;

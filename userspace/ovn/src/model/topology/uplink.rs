@@ -249,14 +249,12 @@ impl BridgeGroup {
     }
 
     /// Whether the uplink is a DPDK port, or leads to one.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_dpdk(&self) -> bool {
         self.uplink_path.as_ref().is_some_and(|path| path.is_dpdk)
     }
 
     /// The host's representor, unless DPDK hides its frames from an eBPF program.
-    #[doc(hidden)]
     #[must_use]
     pub fn counted_representor(&self) -> Option<&Arc<str>> {
         if self.is_dpdk() {
@@ -266,7 +264,6 @@ impl BridgeGroup {
     }
 
     /// Whether the bridge uses the kernel's datapath.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_kernel_datapath(&self) -> bool {
         matches!(&*self.datapath_type, "" | "system")

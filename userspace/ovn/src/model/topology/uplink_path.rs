@@ -61,12 +61,10 @@ impl UplinkInterface {
 impl UplinkPath {
     /// The `not_counted` reason for DPDK, which is an inherent limitation rather than a fault.
     /// Don't change this string: `status` matches on it to detect DPDK in JSON from any release.
-    #[doc(hidden)]
     pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
 
     /// The `not_counted` reason for a shared tc block, which is no fault either. `status` matches on
     /// this string too.
-    #[doc(hidden)]
     pub const SHARED_BLOCK: &str =
         "hw-offload gives the uplink a shared tc block, and the kernel has no TCX";
 

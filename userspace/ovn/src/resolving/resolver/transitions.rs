@@ -184,7 +184,6 @@ impl Resolver {
     }
 
     /// Sets whether requests for the node would reach only the source without steering.
-    #[doc(hidden)]
     pub const fn set_filters_requests(&mut self, filters_requests: bool) {
         self.filters_requests = filters_requests;
     }
@@ -541,7 +540,6 @@ impl Resolver {
 
     /// Returns a port that is sending enough NS to crowd out other ports' requests, if there is
     /// one.
-    #[doc(hidden)]
     #[must_use]
     pub fn flooding_port(&self, now: Millis) -> Option<OfPort> {
         self.floods.flooding_port(now)

@@ -16,7 +16,6 @@ use crate::{
 impl BridgePlan {
     /// Returns a copy of this plan adjusted to coexist with the detected ovnkube-node flows. The
     /// number and order of flows are unchanged.
-    #[doc(hidden)]
     #[must_use]
     pub fn adapted_to(&self, manager: &ManagerBehaviours) -> Self {
         let mut plan = self.clone();

@@ -8,11 +8,9 @@ use crate::{model::constants::OVNKUBE_COOKIE, openflow::Cookie};
 pub const COOKIE: Cookie = Cookie::own(*b"hstr");
 
 /// The cookie for fallback flows, which stay installed when the agent is not running.
-#[doc(hidden)]
 pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
 
 /// The cookie for flows that override the fallback flows. These are owned by the steering lease.
-#[doc(hidden)]
 pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 
 /// The default cookie for ovnkube-node's flows.

@@ -32,7 +32,6 @@ const ABOVE_CATCH_ALL: u16 = 1;
 const MAX_BEFORE_NORMAL: usize = 30;
 
 /// Diffs the installed fallback flows, overrides and steering lease against `desired`.
-#[doc(hidden)]
 #[must_use]
 pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut combined = FlowChanges::default();
@@ -50,7 +49,6 @@ pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChang
 impl BridgePlan {
     /// Returns the flows that the agent keeps installed in case it crashes, namely
     /// [`Self::fallback_flows`] and the steering lease. Empty if steering is disabled.
-    #[doc(hidden)]
     #[must_use]
     pub fn flows_for_crash(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
         let mut flows = self.fallback_flows(manager);
@@ -66,7 +64,6 @@ impl BridgePlan {
     ///
     /// Lasting flows are flows that survive ovnkube-node's `replace-flows`. They match one bit of
     /// the VLAN priority (PCP), and tc can only offload them if another flow matches all its bits.
-    #[doc(hidden)]
     #[must_use]
     pub fn fallback_flows(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
         let scope_if_steering = self.services;

@@ -42,7 +42,6 @@ impl Gates {
     }
 
     /// Enables or disables [lasting flows](Self::lasting_flows). They are enabled by default.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_lasting_flows(mut self, enabled: bool) -> Self {
         self.no_lasting_flows = !enabled;
@@ -50,7 +49,6 @@ impl Gates {
     }
 
     /// Whether our flows are installed so that they survive ovnkube-node's `replace-flows`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn lasting_flows(self) -> bool {
         !self.no_lasting_flows
@@ -58,7 +56,6 @@ impl Gates {
 
     /// Enables or disables the shared lookup, in which flows let the followers use the source's
     /// bindings instead of copies. It is enabled by default.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_shared_lookup(mut self, enabled: bool) -> Self {
         self.no_shared_lookup = !enabled;
@@ -66,7 +63,6 @@ impl Gates {
     }
 
     /// Whether `--mirror auto` may write flows to the integration bridge.
-    #[doc(hidden)]
     #[must_use]
     pub const fn shared_lookup(self) -> bool {
         !self.no_shared_lookup

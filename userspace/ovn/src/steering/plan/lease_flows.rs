@@ -6,7 +6,6 @@ use crate::openflow::{Cookie, Lease};
 /// The hard timeout of a lease, in seconds since its last renewal.
 const LEASE_TIMEOUT: u16 = 2;
 /// While this lease is held, follower requests are sent only to the agent.
-#[doc(hidden)]
 pub const RESOLVER_LEASE: Lease = Lease {
     table: 54,
     cookie: Cookie::own(*b"rslv"),
@@ -14,7 +13,6 @@ pub const RESOLVER_LEASE: Lease = Lease {
 };
 /// While this lease is held, broadcast ARP requests from the uplink trigger packet-ins. The agent
 /// only needs these when there is no eBPF program to report MAC changes.
-#[doc(hidden)]
 pub const BROADCAST_LEASE: Lease = Lease {
     table: 56,
     cookie: Cookie::own(*b"bcst"),
@@ -27,7 +25,6 @@ pub(super) const RENEWAL_TABLE: u8 = 58;
 
 /// Returns the table and frame for a packet-out that acquires or renews `lease`. The lease's
 /// table number doubles as the frame's ARP opcode.
-#[doc(hidden)]
 #[must_use]
 pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
     (RENEWAL_TABLE, renewal_frame(lease.table))

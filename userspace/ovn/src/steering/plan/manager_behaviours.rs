@@ -76,7 +76,6 @@ impl Behaviour {
 }
 
 /// How ovnkube-node handles ARP and NDP on a bridge, as inferred from its flows.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct ManagerBehaviours {
     behaviours: BTreeSet<Behaviour>,
@@ -136,7 +135,6 @@ impl ManagerBehaviours {
     }
 
     /// Returns the fan-out ports that do not belong to any router in `group`.
-    #[doc(hidden)]
     #[must_use]
     pub fn fan_out_ports_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
         let router_ports: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();

@@ -29,36 +29,25 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) use self::cookies::STARTUP_COOKIE;
 pub use crate::model::topology::host_endpoint::host_port;
-#[cfg(not(without_released))]
-pub use crate::released::plan::*;
 pub use bridge_plan::BridgePlan;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
-#[doc(hidden)]
 pub use cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
-#[doc(hidden)]
 pub use fallback_flows::fallback_diff;
 pub use gates::{GateError, Gates, Install};
-#[doc(hidden)]
 pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
-#[doc(hidden)]
 pub use manager_behaviours::ManagerBehaviours;
 pub use no_flood::{PortChanges, port_changes};
 pub use other_programs::{awaits_manager, conflicting_flows, is_steered_by_others, manager_flows};
-#[doc(hidden)]
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
-#[doc(hidden)]
 pub use request_flows::{BYPASS_TIMEOUT, flood_bypass};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
-#[doc(hidden)]
 pub use service_scope::BYPASS_PRIORITY;
 pub use service_scope::ServiceScope;
-#[doc(hidden)]
 pub use service_scope::is_service_priority;
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
 pub(crate) use steering_flows::{REPLIES_TABLE, is_neighsteer_extension};
-#[doc(hidden)]
 pub use steering_lease::{
     LEASE_COOKIE, idle_timeout, lease_and_spacer, steering_lease_flow, steering_renewal,
 };

@@ -35,5 +35,4 @@ pub(super) const fn packet_in(meter: u32) -> Action {
 pub const CONTROLLER_ID: u16 = 0x6e73;
 
 /// Controller ID for follower requests that are sent only to the agent.
-#[doc(hidden)]
 pub const RESOLVER_CONTROLLER_ID: u16 = 0x6e75;

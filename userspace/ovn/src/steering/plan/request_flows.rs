@@ -59,7 +59,6 @@ const REPLY_TIMEOUT: u16 = 12;
 const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 
 /// The hard timeout of a [`flood_bypass`], in seconds.
-#[doc(hidden)]
 pub const BYPASS_TIMEOUT: u16 = 60;
 /// One higher than the priority of a learnt flow.
 const ABOVE_LEASE_PRIORITY: u16 = 0x8001;
@@ -141,7 +140,6 @@ fn node_request_flows(group: &BridgeGroup, request_kind: Request, matches: &Matc
 /// Builds a flow that keeps one follower's NS flood out of the shared request queue. The bridge
 /// forwards these requests directly and sends copies to the agent on a different queue. The flow is
 /// deleted along with [`RESOLVER_LEASE`].
-#[doc(hidden)]
 #[must_use]
 pub fn flood_bypass(port: OfPort) -> Flow {
     let from_port = Match {

@@ -24,7 +24,6 @@ pub(super) const REQUEST_PRIORITY: u16 = 111;
 pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 112;
 
 /// Whether our flows for service addresses have this priority.
-#[doc(hidden)]
 #[must_use]
 pub const fn is_service_priority(priority: u16) -> bool {
     matches!(priority, REQUEST_PRIORITY | ANNOUNCEMENT_PRIORITY)
@@ -45,7 +44,6 @@ pub struct ServiceScope {
 
 impl ServiceScope {
     /// The scope of a group, whether or not it is steered.
-    #[doc(hidden)]
     #[must_use]
     pub const fn from_group(group: &BridgeGroup) -> Self {
         Self {
@@ -81,7 +79,6 @@ impl ServiceScope {
     }
 
     /// Returns the service address if `flow` is one of ovnkube-node's ARP bypass flows.
-    #[doc(hidden)]
     #[must_use]
     pub fn service_address(self, flow: &Flow) -> Option<IpAddr> {
         if flow.priority != BYPASS_PRIORITY || !self.contains(flow) {

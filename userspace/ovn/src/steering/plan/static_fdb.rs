@@ -20,7 +20,6 @@ pub struct StaticFdb {
 
 impl StaticFdb {
     /// The OpenFlow port that the entry points to.
-    #[doc(hidden)]
     #[must_use]
     pub const fn openflow_port(&self) -> Port {
         self.leads_to

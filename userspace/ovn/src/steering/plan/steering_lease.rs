@@ -26,7 +26,6 @@ use super::{
 use crate::openflow::{Action, Cookie, ExtraAction, Flow, Match};
 
 /// The cookie for the leases and their spacers, on both the external and integration bridges.
-#[doc(hidden)]
 pub const LEASE_COOKIE: Cookie = Cookie::own(*b"leas");
 
 /// The lease's idle timeout in seconds, long enough to survive a handover to a new agent.
@@ -49,7 +48,6 @@ const OWNED_FLOWS: [(u8, Cookie); 6] = [
 
 /// Builds the steering lease. It passes the renewal frame on to the spacer and exits, so the `OwnsFlows`
 /// actions never run and only declare which flows are deleted with the lease.
-#[doc(hidden)]
 #[must_use]
 pub fn steering_lease_flow() -> Flow {
     let mut actions = vec![Action::Resubmit(SPACER_TABLE), ExtraAction::Exit.into()];
@@ -60,7 +58,6 @@ pub fn steering_lease_flow() -> Flow {
 }
 
 /// The lease and its spacer, in the order in which a bundle must add them.
-#[doc(hidden)]
 #[must_use]
 pub fn lease_and_spacer() -> [Flow; 2] {
     [
@@ -70,7 +67,6 @@ pub fn lease_and_spacer() -> [Flow; 2] {
 }
 
 /// Returns the table and frame for a packet-out that renews the lease and its spacer.
-#[doc(hidden)]
 #[must_use]
 pub fn steering_renewal() -> (u8, [u8; 42]) {
     (RENEWAL_TABLE, renewal_frame(RENEWAL_OPCODE))
@@ -78,7 +74,6 @@ pub fn steering_renewal() -> (u8, [u8; 42]) {
 
 /// The idle timeout to install `flow` with, in seconds. Only leases and spacers have one, and
 /// other flows get 0, meaning none.
-#[doc(hidden)]
 #[must_use]
 pub fn idle_timeout(flow: &Flow) -> u16 {
     if flow.cookie == LEASE_COOKIE {

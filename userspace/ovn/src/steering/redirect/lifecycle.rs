@@ -169,7 +169,6 @@ impl Redirects {
     }
 
     /// Like [`update`](Self::update), but takes each address with the MAC that it is known to be at.
-    #[doc(hidden)]
     pub fn follow(
         &mut self,
         group: &BridgeGroup,

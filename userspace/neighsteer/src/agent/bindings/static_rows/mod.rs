@@ -15,9 +15,6 @@ use std::{
     time::Instant,
 };
 
-#[cfg(not(without_released))]
-pub use crate::released::static_rows::*;
-
 use self::survey::Survey;
 use crate::{
     agent::{
@@ -457,12 +454,5 @@ impl StaticRows {
     #[must_use]
     pub fn lock_state(&self) -> LockState {
         self.writer.lock_state().unwrap_or_default()
-    }
-
-    /// Always returns `None`, since rows are written even if the state file is unwritable.
-    #[must_use]
-    #[deprecated(note = "static bindings no longer depend on the state file")]
-    pub const fn state_error(&self) -> Option<&str> {
-        None
     }
 }

@@ -25,8 +25,6 @@ use tokio::{
 
 use self::survey::Survey;
 pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
-#[cfg(not(without_released))]
-pub use crate::released::attach::*;
 use crate::{
     agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::format_error_chain},
     datapath::{

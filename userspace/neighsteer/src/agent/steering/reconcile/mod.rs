@@ -13,8 +13,6 @@ use anyhow::Context as _;
 use neighsteer_ovn::shared_lookup;
 
 use super::pending_repairs::covering_matches;
-#[cfg(not(without_released))]
-pub use crate::released::config::refuse_managed;
 use crate::{
     agent::{config::Config, model::Model, state::BridgeState},
     openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},

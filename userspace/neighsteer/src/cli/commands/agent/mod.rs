@@ -29,7 +29,7 @@ Examples:
       print what the agent would write, and write nothing
   neighsteer agent --steer --mode dpu --host-representor pf0hpf
       steer and mirror on a DPU, whose port pf0hpf leads to the host")]
-pub struct AgentArgs {
+pub(crate) struct AgentArgs {
     #[command(flatten)]
     settings: AgentSettings,
     /// Print what the agent would write, and write nothing

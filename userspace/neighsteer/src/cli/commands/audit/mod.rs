@@ -69,7 +69,7 @@ that observes, such a bridge gives 1 only if a reply or an announcement exceeds 
 Examples:
   neighsteer audit
   neighsteer audit --bridge br-ex --output json | jq '.[].findings'")]
-pub struct AuditArgs {
+pub(crate) struct AuditArgs {
     /// Audit only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,

@@ -40,7 +40,7 @@ Examples:
   tcpdump -i eth0 -Uw - 'arp or icmp6' | neighsteer classify --bridge-mac 02:42:ac:12:00:03
   neighsteer classify --bridge-mac 02:42:ac:12:00:03 --vlan 5 --output json node.pcapng
   echo ffffffffffff0242ac1200630806 | neighsteer classify")]
-pub struct ClassifyArgs {
+pub(crate) struct ClassifyArgs {
     /// The capture. `-` is the standard input [default: -]
     file: Option<PathBuf>,
     #[command(flatten)]

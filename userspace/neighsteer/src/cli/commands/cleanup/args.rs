@@ -29,7 +29,7 @@ Examples:
   neighsteer cleanup --dry-run
   neighsteer cleanup
   neighsteer cleanup --keep-rows")]
-pub struct CleanupArgs {
+pub(crate) struct CleanupArgs {
     /// Only print what would be removed. The agent may be running
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -7,7 +7,7 @@ mod static_rows;
 use anyhow::Context as _;
 use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
-pub use self::args::CleanupArgs;
+pub(crate) use self::args::CleanupArgs;
 use self::report::{BridgeReport, Report, print};
 use crate::{
     agent::{

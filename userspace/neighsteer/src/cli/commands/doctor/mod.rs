@@ -56,7 +56,7 @@ Examples:
   neighsteer doctor --mode dpu
   neighsteer doctor --nodes kubernetes --kubeconfig /etc/neighsteer/kubeconfig
   neighsteer doctor --output json | jq '.[] | select(.verdict != \"ok\")'")]
-pub struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     #[command(flatten)]
     settings: AgentSettings,
 }

@@ -33,7 +33,7 @@ Examples:
       print the flows of the shared lookup on OVN's integration bridge
   neighsteer flows --diff
       compare them with the installed flows; the exit code is 1 if they differ")]
-pub struct FlowsArgs {
+pub(crate) struct FlowsArgs {
     /// Only this bridge [default: every bridge that gateway routers share, and the integration
     /// bridge as comments]
     #[arg(long, value_name = "NAME")]

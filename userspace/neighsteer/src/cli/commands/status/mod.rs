@@ -44,7 +44,7 @@ Examples:
   neighsteer status --details
   neighsteer status --wait=2m
   neighsteer status --output json | jq .mirror")]
-pub struct StatusArgs {
+pub(crate) struct StatusArgs {
     #[command(flatten)]
     state: StateArgs,
     /// Also print the flows, the mirror's rows, all incidents, and why a bridge needs healing or steering

@@ -29,7 +29,7 @@ use crate::{
 Examples:
   neighsteer topology
   neighsteer topology --output json | jq '.skipped[]'")]
-pub struct TopologyArgs {
+pub(crate) struct TopologyArgs {
     #[command(flatten)]
     from: FromArgs,
     #[command(flatten)]

@@ -32,7 +32,7 @@ Examples:
   neighsteer trace --na --from fd00::1/02:42:ac:12:00:01 --to ff02::1 --output json
   neighsteer trace --pcap node.pcapng --each --in-port eth0
   echo 0242ac120003 0242ac120001 0806 0001 0800 0604 0002 | neighsteer trace")]
-pub struct TraceArgs {
+pub(crate) struct TraceArgs {
     #[command(flatten)]
     frame: FrameArgs,
     /// The bridge [default: the only one that gateway routers share, else the default network's]

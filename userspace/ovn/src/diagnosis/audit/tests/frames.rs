@@ -6,7 +6,10 @@ use std::net::IpAddr;
 use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Policy, classify};
 
 use super::*;
-use crate::diagnosis::audit::{FrameError, Message, NeighbourMessage, TrafficKind, probes};
+use crate::{
+    diagnosis::audit::{Message, NeighbourMessage, TrafficKind, probes},
+    model::frames::FrameError,
+};
 
 fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> NeighbourMessage {
     NeighbourMessage {

@@ -16,8 +16,9 @@ fn masquerade_address_is_listed_as_local() {
         &segment.fdb_history,
         &segment.kernel_neighbours,
     );
-    #[expect(deprecated, reason = "does not need the agent's other evidence")]
-    let listed = crate::incidents::list(evidence, segment.now);
+    let gateway = Gateway::for_group(&segment.group);
+    let own_addresses = OwnAddresses::default();
+    let listed = Inspection::new(evidence, &gateway, &own_addresses, segment.now).list();
     let roles: Vec<_> = listed
         .iter()
         .map(|neighbour| (neighbour.address, neighbour.role))

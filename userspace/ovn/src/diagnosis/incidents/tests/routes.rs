@@ -87,12 +87,6 @@ fn bfd_down_stays_open_until_any_session_recovers() {
             panic!("{new_incidents:?}");
         };
         assert_eq!(incident.cause().to_string(), "bfd-down");
-        // The cause must survive a round trip through the released API's `Finding` type.
-        let released = crate::incidents::Finding {
-            diagnosis: incident.issue.clone().into(),
-            figures: incident.figures.clone(),
-        };
-        assert_eq!(Finding::from(released).cause(), Cause::BfdDown);
         let expected_prefix = format!(
             "BFD to {} is down, so OVN has withdrawn the route from {}/",
             family.hops.join(", "),

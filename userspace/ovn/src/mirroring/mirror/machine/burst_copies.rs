@@ -66,7 +66,6 @@ impl Mirror {
     }
 
     /// Drains the new neighbours that all followers are about to get.
-    #[doc(hidden)]
     pub fn take_newly_copied(&mut self) -> Vec<IpAddr> {
         std::mem::take(&mut self.newly_copied)
     }
@@ -129,7 +128,6 @@ impl Mirror {
 
     /// Declines the accepted copies that could not be written in time, and returns each one's
     /// neighbour and follower.
-    #[doc(hidden)]
     pub fn decline_overdue_copies(&mut self, now: Now) -> Vec<(IpAddr, OfPort)> {
         let overdue: Vec<_> = self
             .burst_copies

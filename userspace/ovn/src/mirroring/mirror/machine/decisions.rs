@@ -21,7 +21,6 @@ const PENDING_RECHECK_MS: u64 = 1_000;
 impl Mirror {
     /// Makes the rows for `ip` follow `decision`, or else the source's row. This may correct
     /// existing rows but never inserts any.
-    #[doc(hidden)]
     pub fn follow(&mut self, ip: IpAddr, decision: Option<Decision>, now: Now) {
         let decision = decision.filter(|decision| self.is_mirrored(ip, decision.follower_mac()));
         let new_mac = decision.map(Decision::follower_mac);
@@ -53,7 +52,6 @@ impl Mirror {
     }
 
     /// Makes all rows follow the source's row again, because the neighbour table is gone.
-    #[doc(hidden)]
     pub fn forget_decisions(&mut self, now: Now) {
         while let Some(&ip) = self.decisions.keys().next() {
             self.follow(ip, None, now);
@@ -62,7 +60,6 @@ impl Mirror {
 
     /// Drains the changes that OVN has made to the source's rows for addresses with a decision.
     /// Pass them to the neighbour table before the next batch.
-    #[doc(hidden)]
     pub fn take_source_events(&mut self) -> Vec<(IpAddr, Event)> {
         mem::take(&mut self.source_events)
     }
@@ -77,7 +74,6 @@ impl Mirror {
     ///
     /// Checks the IPv4 addresses with a recent claim, and all addresses for which only followers
     /// have rows. `observed_macs` returns the MACs seen for an address and when each was last seen.
-    #[doc(hidden)]
     pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
         &self,
         table: &NeighbourTable,
@@ -162,7 +158,6 @@ impl Mirror {
     }
 }
 
-#[doc(hidden)]
 impl View for Mirror {
     fn row_mac(&self, ip: IpAddr, sender: Option<Mac>) -> Option<Mac> {
         if let Some(binding) = self.table.source_binding(ip) {

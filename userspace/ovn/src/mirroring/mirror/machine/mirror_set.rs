@@ -18,7 +18,6 @@ type Groups = BTreeMap<Arc<str>, GroupMembers>;
 
 /// One mirror for each bridge. Each stores only the rows of its own routers, and rows follow a
 /// router that moves to another bridge.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct MirrorSet {
     /// The mirrors, by bridge name.

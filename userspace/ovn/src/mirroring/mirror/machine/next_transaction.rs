@@ -100,7 +100,6 @@ impl Mirror {
     /// Drops expired state and any work queued for addresses without rows. Call this instead of
     /// [`take_batch`](Self::take_batch) while the connection or lock is unavailable, since requests
     /// and rows keep arriving.
-    #[doc(hidden)]
     pub fn purge_while_blocked(&mut self, now: Now) {
         if now.at < self.purge_at {
             return;

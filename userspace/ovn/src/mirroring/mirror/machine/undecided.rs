@@ -18,7 +18,6 @@ use crate::{
 
 impl Mirror {
     /// Returns the addresses whose rows the mirror leaves alone until a MAC is decided.
-    #[doc(hidden)]
     pub fn undecided_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.undecided.iter().copied()
     }
@@ -28,7 +27,6 @@ impl Mirror {
     }
 
     /// Sets whether steering is suspended, so that each router learns on its own.
-    #[doc(hidden)]
     pub fn set_suspended(&mut self, is_suspended: bool) {
         if self.is_suspended != is_suspended {
             self.is_suspended = is_suspended;

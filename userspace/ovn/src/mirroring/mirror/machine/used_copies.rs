@@ -25,7 +25,6 @@ use crate::{
 impl Mirror {
     /// Sets the `(external port, neighbour)` pairs that need a row. Pass `None` if the lookup is
     /// not in use. Followers at their row limit are skipped and continue to use the lookup.
-    #[doc(hidden)]
     pub fn set_shared_lookup(&mut self, pairs_in_use: Option<&[(Arc<str>, IpAddr)]>, now: Now) {
         self.rows_needed_by_lookup =
             pairs_in_use.map(|pairs_in_use| self.queue_missing_copies(pairs_in_use, now));
@@ -76,7 +75,6 @@ impl Mirror {
 
     /// Returns the external ports of followers that hit their row limit and were still full at the
     /// last [`set_shared_lookup`](Self::set_shared_lookup) call.
-    #[doc(hidden)]
     #[must_use]
     pub const fn followers_at_row_limit(&self) -> &BTreeSet<Arc<str>> {
         &self.followers_at_row_limit
@@ -119,14 +117,12 @@ impl Mirror {
     }
 
     /// Whether a follower without a row uses the source's binding.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_shared_lookup(&self) -> bool {
         self.rows_needed_by_lookup.is_some()
     }
 
     /// The MAC that a follower without a row sends to.
-    #[doc(hidden)]
     #[must_use]
     pub fn shared_mac(&self, ip: IpAddr) -> Option<Mac> {
         let mac = self.table.source_binding(ip)?.mac;
@@ -140,7 +136,6 @@ impl Mirror {
 
     /// Returns the addresses for which the lookup must not use the source's row, each with the MAC
     /// to use instead. With `None`, followers resolve the address themselves.
-    #[doc(hidden)]
     pub fn lookup_exceptions(&self) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
         self.kept_macs()
             .filter(|(ip, _)| !self.is_undecided(*ip))
@@ -150,7 +145,6 @@ impl Mirror {
 
     /// Returns the MACs that the followers must keep using, whatever the source's row says. The
     /// mirror pins them because that row may hold a MAC that it has not accepted.
-    #[doc(hidden)]
     pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let source_has_row = |ip| {
             self.group
