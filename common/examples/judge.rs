@@ -3,7 +3,9 @@
 
 use std::{io::stdin, net::Ipv6Addr};
 
-use neighsteer_common::{Bytes, NodeAddresses, Policy, classify};
+use neighsteer_common::{
+    classify::classify, frame::Bytes, node_addresses::NodeAddresses, policy::Policy,
+};
 
 /// Classifies a frame three ways: with no policy, with a policy, and with a policy that has a
 /// gateway VLAN.

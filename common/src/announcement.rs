@@ -1,6 +1,6 @@
 //! Detects frames that announce one of the node's addresses with a foreign MAC.
 
-use crate::{Frame, Kind, Policy, ethernet, wire};
+use crate::{ethernet, frame::Frame, policy::Policy, verdict::Kind, wire};
 
 /// Returns `true` if the ARP or NDP message at `offset` maps a node address to a MAC other than the
 /// bridge MAC.

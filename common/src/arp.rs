@@ -1,8 +1,9 @@
 //! Parses and classifies ARP packets (RFC 826, RFC 5227).
 
 use crate::{
-    Frame, Kind, Notes,
     ethernet::{self, is_invalid_source},
+    frame::Frame,
+    verdict::{Kind, Notes},
     wire,
 };
 

@@ -3,7 +3,7 @@
 
 use core::fmt;
 
-use crate::Notes;
+use crate::verdict::Notes;
 
 /// What the eBPF program does with invalid frames, which the standards require every receiver to
 /// discard.

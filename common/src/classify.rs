@@ -5,8 +5,14 @@
 //! "steer" unicast ARP and NDP for the bridge MAC, so that the frame is not copied to every gateway
 //! router.
 
-pub use crate::policy::Policy;
-use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, ipv6, wire};
+use crate::{
+    announcement, arp, ethernet,
+    frame::Frame,
+    ipv6,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes, Verdict},
+    wire,
+};
 
 /// Classifies one frame. Without a policy every decision is [`Decision::Undecided`].
 ///

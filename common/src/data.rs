@@ -1,7 +1,7 @@
 //! Parses ordinary (non-NDP) IP packets to extract source addresses and to recognise attempts (TCP
 //! SYNs and echo requests) and their replies.
 
-use crate::{Frame, ethernet, wire};
+use crate::{ethernet, frame::Frame, wire};
 
 const PROTOCOL_ICMP: u8 = 1;
 const PROTOCOL_TCP: u8 = 6;

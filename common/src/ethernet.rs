@@ -1,7 +1,7 @@
 //! Parses Ethernet headers, handling VLAN tags and LLC/SNAP the same way as the Open vSwitch kernel
 //! datapath.
 
-use crate::{Frame, Notes, wire};
+use crate::{frame::Frame, verdict::Notes, wire};
 
 /// A parsed Ethernet header, without its addresses.
 pub(crate) struct Ethernet {

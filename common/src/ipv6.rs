@@ -3,7 +3,11 @@
 //! Headers are walked as in Open vSwitch's kernel datapath: version and payload length are ignored,
 //! and any fragment header, even an atomic one, hides the ICMPv6 fields from the flows.
 
-use crate::{Frame, Kind, Notes, wire};
+use crate::{
+    frame::Frame,
+    verdict::{Kind, Notes},
+    wire,
+};
 
 /// Classifies the IPv6 packet at `offset` the way Open vSwitch matches it, and advances `offset`
 /// to the ICMPv6 message.

@@ -21,24 +21,15 @@ pub mod frame;
 #[cfg(feature = "std")]
 pub mod ids;
 mod ipv6;
-mod neighbour;
-mod node_addresses;
+pub mod neighbour;
+pub mod node_addresses;
 pub mod peers;
 #[cfg(feature = "std")]
 pub mod plain_file;
-mod policy;
+pub mod policy;
 pub mod reachability;
 pub mod verdict;
 pub mod wire;
 
 #[cfg(test)]
 mod tests;
-
-pub use check::{Check, Validate};
-pub use classify::{ParsedHeaders, classify};
-pub use frame::{Bytes, Frame, OuterTag};
-pub use neighbour::{MessageRole, Sender};
-pub use node_addresses::NodeAddresses;
-pub use policy::Policy;
-pub use verdict::{Decision, Kind, Notes, Verdict};
-pub use wire::MAX_EXTENSION_HEADERS;

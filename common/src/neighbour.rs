@@ -2,7 +2,7 @@
 
 use core::net::{IpAddr, Ipv6Addr};
 
-use crate::{Frame, Kind, ParsedHeaders, ethernet, wire};
+use crate::{classify::ParsedHeaders, ethernet, frame::Frame, verdict::Kind, wire};
 
 /// The offset of an NA's flags, and the Override flag among them (RFC 4861, 4.4).
 const NA_FLAGS: usize = 4;

@@ -1,6 +1,6 @@
 //! The bridge configuration that the classifier needs in order to predict how a frame is forwarded.
 
-use crate::NodeAddresses;
+use crate::node_addresses::NodeAddresses;
 
 /// The bridge MAC, VLAN and IP addresses used to classify frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@
     expect(unsafe_code, reason = "`aya::Pod` is an unsafe trait")
 )]
 
-use crate::{Frame, data, wire};
+use crate::{data, frame::Frame, wire};
 
 /// Name of the array of [`PathSet`].
 pub const PATHS: &str = "PATHS";

@@ -205,7 +205,7 @@ impl Notes {
     pub const TOO_SHORT: Self = Self(1 << 5);
     /// An IPv6 fragment, including an atomic one. Flows never match these as NDP.
     pub const FRAGMENTED: Self = Self(1 << 6);
-    /// Parsing stopped after [`crate::MAX_EXTENSION_HEADERS`] extension headers, so the payload may
+    /// Parsing stopped after [`crate::wire::MAX_EXTENSION_HEADERS`] extension headers, so the payload may
     /// or may not be NDP.
     pub const TOO_MANY_EXTENSION_HEADERS: Self = Self(1 << 7);
     /// ARP or NDP with a multicast or all-zero Ethernet source or ARP sender hardware address.
@@ -216,7 +216,7 @@ impl Notes {
     /// identified as NDP.
     pub const FRAGMENTED_NDP: Self = Self(1 << 10);
     /// An ARP frame or Neighbor Advertisement on the bridge's VLAN maps one of
-    /// [`crate::Policy::node_addresses`] to a foreign MAC.
+    /// [`crate::policy::Policy::node_addresses`] to a foreign MAC.
     pub const NODE_ADDRESS_ANNOUNCED: Self = Self(1 << 11);
 
     /// The notes that require receivers to discard a frame (RFC 4861, 6.1, 7.1 and 8.1; RFC 6980,

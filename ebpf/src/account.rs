@@ -6,12 +6,13 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    MessageRole, Notes, Sender, Verdict,
     abi::{
         CHECKS_MAX_ENTRIES, COUNTERS_MAX_ENTRIES, CheckCounts, CheckKey, CounterKey, CounterValue,
         Direction, NEIGHBOURS_MAX_ENTRIES, NeighbourCounts, NeighbourKey, REQUESTS_MAX_ENTRIES,
         RequestCounts, RequestKey,
     },
+    neighbour::{MessageRole, Sender},
+    verdict::{Notes, Verdict},
 };
 
 /// Frame and byte counts by interface, direction, kind and decision.

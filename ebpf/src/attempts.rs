@@ -11,12 +11,12 @@
 
 use aya_ebpf::{btf_maps::Array, macros::btf_map};
 use neighsteer_common::{
-    Frame,
     abi::{
         ANSWERED_SLOTS, ATTEMPT_PAUSE_NS, ATTEMPTS_SLOTS, AnsweredService, Attempts,
         ExpectedAnswers, SILENT_SLOTS, answered_slot, attempts_slot, silent_slot,
     },
     data,
+    frame::Frame,
 };
 
 use crate::{clock, mac_number};

@@ -13,7 +13,7 @@ use aya_ebpf::{
     macros::{btf_map, classifier, xdp},
     programs::{TcContext, XdpContext},
 };
-use neighsteer_common::{ParsedHeaders, abi::ObservedVerdict};
+use neighsteer_common::{abi::ObservedVerdict, classify::ParsedHeaders};
 use neighsteer_ebpf::{
     packet::{Context, Packet, ParsedPacket},
     recognise::Scratch,

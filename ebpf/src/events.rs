@@ -7,8 +7,8 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Verdict,
     abi::{Direction, EVENT_BYTES, EVENTS_BYTES, EVENTS_PER_SECOND, EventBudget, FrameEvent},
+    verdict::Verdict,
     wire::VLAN_TAG,
 };
 

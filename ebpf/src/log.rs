@@ -1,6 +1,6 @@
 //! Logs each ARP or NDP frame through aya-log.
 
-use neighsteer_common::{Decision, Kind, Verdict};
+use neighsteer_common::verdict::{Decision, Kind, Verdict};
 
 use crate::packet::Context;
 

@@ -13,11 +13,12 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Kind, MessageRole, Sender, Verdict,
     abi::{
         AddressKey, Direction, FrameEvent, MAC_CHANGES_BYTES, MAC_LOSSES_ALL,
         NEIGHBOURS_MAX_ENTRIES,
     },
+    neighbour::{MessageRole, Sender},
+    verdict::{Kind, Verdict},
 };
 
 use crate::{events, mac_number, packet::Context};

@@ -13,7 +13,12 @@ use aya_ebpf::{
     programs::{TcContext, XdpContext},
 };
 use neighsteer_common::{
-    Decision, Frame as _, Kind, Notes, ParsedHeaders, Validate, Verdict, abi::Direction, data,
+    abi::Direction,
+    check::Validate,
+    classify::ParsedHeaders,
+    data,
+    frame::Frame as _,
+    verdict::{Decision, Kind, Notes, Verdict},
 };
 use neighsteer_ebpf::{
     account, attempts, clock, events, mac_changes, mac_number,

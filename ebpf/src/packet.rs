@@ -8,7 +8,7 @@ use aya_ebpf::{
     programs::{TcContext, XdpContext},
 };
 use neighsteer_common::{
-    Frame, OuterTag,
+    frame::{Frame, OuterTag},
     wire::{self, VLAN_TAG},
 };
 

@@ -12,11 +12,14 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Frame, Kind, MessageRole, data,
+    data,
+    frame::Frame,
+    neighbour::MessageRole,
     reachability::{
         Addresses, PATH_REPORTS_BYTES, PATH_SETS, PROBED_MAX_ENTRIES, PathKey, PathSet, REPLACED,
         Report, SENT_ARP, SENT_NDP, Scope, SentFrames, TICK_SHIFT, address,
     },
+    verdict::Kind,
 };
 
 use crate::{clock, mac_number, recognise::Scratch, settings::mac_and_vlan};

@@ -10,7 +10,8 @@
 
 use aya_ebpf::helpers::bpf_jiffies64;
 use neighsteer_common::{
-    Frame, data,
+    data,
+    frame::Frame,
     reachability::{Addresses, LONGEST_JIFFY_NS, jiffies_left_in_tick},
     wire,
 };

@@ -1,7 +1,12 @@
 //! Hides from the verifier how a result was computed, so that it can merge code paths.
 
 use aya_ebpf::{btf_maps::PerCpuArray, macros::btf_map};
-use neighsteer_common::{MessageRole, ParsedHeaders, Sender, Verdict, reachability::address};
+use neighsteer_common::{
+    classify::ParsedHeaders,
+    neighbour::{MessageRole, Sender},
+    reachability::address,
+    verdict::Verdict,
+};
 
 use crate::mac_number;
 

@@ -1,6 +1,9 @@
 //! The read-only settings, written by the loader before the program is loaded.
 
-use neighsteer_common::{Frame, NodeAddresses, ParsedHeaders, Verdict, abi::Settings};
+use neighsteer_common::{
+    abi::Settings, classify::ParsedHeaders, frame::Frame, node_addresses::NodeAddresses,
+    verdict::Verdict,
+};
 
 /// Patched by the loader, which looks it up as [`neighsteer_common::abi::SETTINGS`]. Loading with
 /// bpftool or tc leaves it zeroed, which means no policy, no `skb->mark`, ingress direction, and

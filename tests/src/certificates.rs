@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use neighsteer::ovsdb::TlsFiles;
+use neighsteer_ovsdb::tls::TlsFiles;
 use tempfile::TempDir;
 
 use crate::database::{DatabaseError, io_error, run_tool};

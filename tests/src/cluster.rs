@@ -3,7 +3,7 @@
 
 use std::{path::Path, time::Duration};
 
-use neighsteer::ovsdb::Remote;
+use neighsteer_ovsdb::remote::Remote;
 
 use crate::{
     database::{DatabaseError, DatabaseServer},

@@ -7,8 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use neighsteer::ids::Mac;
-use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
+use neighsteer_common::{
+    frame::OuterTag,
+    ids::Mac,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes, Verdict},
+};
 use serde::Deserialize;
 
 use crate::generate::Case;

@@ -9,15 +9,14 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ovsdb::{Remote, TlsFiles};
+use neighsteer_ovsdb::{remote::Remote, tls::TlsFiles};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
 use tempfile::TempDir;
 
-use crate::lab::{Namespace, wait_until};
-use crate::schema::Schema;
+use crate::lab::{Namespace, schema::Schema, wait_until};
 
 /// How long a server may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);

@@ -11,7 +11,10 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::{lab::wait_until, schema::Schema, vm};
+use crate::{
+    lab::{schema::Schema, wait_until},
+    vm,
+};
 
 /// Timeout for a daemon to start or exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -119,7 +122,7 @@ impl DummySwitch {
             Err(DummySwitchError::Program { program, source })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
-                crate::skip(format_args!("{program} is not installed"));
+                crate::skip::skip(format_args!("{program} is not installed"));
                 return Ok(None);
             }
             result => result?,

@@ -4,11 +4,9 @@
 //! The mirror copies the `MAC_Binding` rows of one router (the source) to the others (followers).
 
 use anyhow::Context as _;
-use neighsteer::{
-    agent::{clock::Clock, db::connect::MAC_BINDING},
-    mirror::{MirrorTo, Settings, Status},
-    ovsdb::{Change, Operation, Uuid},
-};
+use neighsteer::agent::clock::Clock;
+use neighsteer_ovn::mirroring::mirror::{MirrorTo, Settings, Status, TABLE as MAC_BINDING};
+use neighsteer_ovsdb::{cache::Change, value::Uuid, wire::operation::Operation};
 
 use crate::{
     database::DatabaseServer,

@@ -3,10 +3,10 @@
 
 use std::{collections::HashSet, io, sync::mpsc, thread::JoinHandle, time::Duration};
 
-use neighsteer::{
-    openflow::{FlowEvent, FlowKey, FlowWatch, Switch, SwitchError},
-    plan::COOKIE,
+use neighsteer_openflow::{
+    error::SwitchError, event::FlowEvent, flow::FlowKey, switch::Switch, watch::FlowWatch,
 };
+use neighsteer_ovn::steering::plan::COOKIE;
 use tokio::sync::oneshot;
 
 use crate::lab::Lab;

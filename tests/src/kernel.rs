@@ -1,7 +1,6 @@
 //! Loads the eBPF programs into the running kernel for tests, and feeds them frames through either
 //! `BPF_PROG_TEST_RUN` or a veth pair.
 
-use neighsteer::datapath::{load::loader, packet::PacketSocket};
 use std::{
     io,
     net::{Ipv4Addr, Ipv6Addr},
@@ -17,12 +16,15 @@ use aya::{
     programs::{Program, SchedClassifier, TcAttachType, Xdp, tc},
 };
 use neighsteer_common::{
-    Policy, Validate, Verdict,
     abi::{
         self, CheckCounts, CheckKey, CounterKey, CounterValue, Direction, ObservedVerdict, Settings,
     },
+    check::Validate,
+    policy::Policy,
     reachability,
+    verdict::Verdict,
 };
+use neighsteer_datapath::{load::loader, packet::PacketSocket};
 
 use crate::{frames::hex, lab::wait_until};
 

@@ -44,7 +44,7 @@ pub mod report;
 pub mod responder;
 pub mod rig;
 pub mod seed;
-mod skip;
+pub mod skip;
 pub mod soak;
 pub mod southbound;
 pub mod stale_macs;
@@ -53,6 +53,3 @@ pub mod stream;
 pub mod tools;
 pub mod twins;
 pub mod vm;
-
-pub use lab::schema;
-pub use skip::skip;

@@ -3,11 +3,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use neighsteer::{
-    agent::db::connect::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
-    ovsdb::{
-        Client, Datum, MonitorCondition, MonitorRequest, Operation, Options, Remote, TableRequest,
-        Uuid,
+use neighsteer_ovn::mirroring::statics::{
+    COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING,
+};
+use neighsteer_ovsdb::{
+    client::Client,
+    options::Options,
+    remote::Remote,
+    value::{Datum, Uuid},
+    wire::{
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+        operation::Operation,
     },
 };
 

@@ -14,7 +14,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use neighsteer::{agent::db::locks::lock_name, redirect::COOKIE};
+use neighsteer::agent::db::locks::lock_name;
+use neighsteer_ovn::steering::redirect::COOKIE;
 use nix::sys::signal::Signal;
 
 use crate::{

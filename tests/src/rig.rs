@@ -16,10 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{
-    agent::db::locks::lock_name,
-    datapath::{DEFAULT_BPFFS, bpffs},
-};
+use neighsteer::agent::db::locks::lock_name;
+use neighsteer_datapath::{bpffs, pins::DEFAULT_BPFFS};
 use serde_json::Value;
 
 use crate::{

@@ -4,11 +4,17 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail};
-use neighsteer::{
-    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
-    ovsdb::{
-        Client, Event, Monitor, MonitorCondition, MonitorRequest, Operation, OperationResult,
-        Options, Remote, TableRequest, Uuid,
+use neighsteer_ovn::mirroring::mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING};
+use neighsteer_ovsdb::{
+    client::{Client, Monitor},
+    options::Options,
+    pending::Event,
+    remote::Remote,
+    value::Uuid,
+    wire::{
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+        operation::Operation,
+        outcome::OperationResult,
     },
 };
 use tokio::time::timeout;

@@ -4,10 +4,16 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use neighsteer::{
-    agent::{bindings::static_rows::StaticRows, clock::Clock, state::StateFile},
-    ovsdb::{Backoff, Client, Event, Monitor, MonitorCondition, Options, Remote, SessionError},
-    statics::Settings,
+use neighsteer::agent::{bindings::static_rows::StaticRows, clock::Clock, state::StateFile};
+use neighsteer_common::backoff::Backoff;
+use neighsteer_ovn::mirroring::statics::Settings;
+use neighsteer_ovsdb::{
+    client::{Client, Monitor},
+    error::SessionError,
+    options::Options,
+    pending::Event,
+    remote::Remote,
+    wire::monitor::MonitorCondition,
 };
 use tokio::task::JoinHandle;
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::datapath::packet::PacketSocket;
+use neighsteer_datapath::packet::PacketSocket;
 
 use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 

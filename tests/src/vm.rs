@@ -20,7 +20,7 @@ pub fn kernel() -> Option<String> {
 pub fn skip_outside_vm() -> bool {
     let outside_vm = kernel().is_none();
     if outside_vm {
-        crate::skip("it needs a kernel with Open vSwitch: cargo xtask vm run");
+        crate::skip::skip("it needs a kernel with Open vSwitch: cargo xtask vm run");
     }
     outside_vm
 }

@@ -13,7 +13,7 @@ use super::{
     MAC_CHANGES_BYTES, NeighbourCounts, NeighbourKey, ObservedVerdict, RequestCounts, RequestKey,
     Settings,
 };
-use crate::{Check, NodeAddresses};
+use crate::{check::Check, node_addresses::NodeAddresses};
 
 // Check that there is no implicit padding.
 const _: () = {

@@ -8,7 +8,12 @@
 
 mod layout;
 
-use crate::{Check, Decision, Kind, NodeAddresses, Notes, Policy, Validate};
+use crate::{
+    check::{Check, Validate},
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes},
+};
 
 /// The ABI version, which is also part of the bpffs pin path.
 pub const VERSION: u32 = 5;
@@ -87,7 +92,7 @@ pub const MAC_LOSSES_READ: u32 = 1;
 #[cfg(target_arch = "bpf")]
 mod number {
     pub(super) use super::Direction;
-    pub(super) use crate::{Decision, Kind};
+    pub(super) use crate::verdict::{Decision, Kind};
 }
 #[cfg(not(target_arch = "bpf"))]
 mod number {
@@ -255,9 +260,9 @@ pub struct NeighbourKey {
     pub interface_index: u32,
     /// The outermost VLAN ID in host byte order, or 0 if untagged.
     pub vlan: u16,
-    /// [`Sender::mac`](crate::Sender::mac).
+    /// [`Sender::mac`](crate::neighbour::Sender::mac).
     pub mac: [u8; 6],
-    /// [`Sender::address`](crate::Sender::address).
+    /// [`Sender::address`](crate::neighbour::Sender::address).
     pub address: [u8; 16],
     /// A [`Direction`].
     pub direction: number::Direction,
@@ -291,7 +296,7 @@ pub struct NeighbourCounts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct AddressKey {
-    /// [`Sender::address`](crate::Sender::address).
+    /// [`Sender::address`](crate::neighbour::Sender::address).
     pub address: [u8; 16],
     /// The outermost VLAN ID in host byte order, or 0 if untagged.
     pub vlan: u16,
@@ -415,7 +420,7 @@ const fn slot(number: u32, slots: usize) -> u32 {
 pub struct FrameEvent {
     /// Time of the frame, in ns since boot.
     pub at_ns: u64,
-    /// The frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
+    /// The frame's verdict, packed by [`Verdict::pack`](crate::verdict::Verdict::pack).
     pub verdict: u32,
     /// Frame length in bytes, including any stripped VLAN tag but not the FCS.
     pub length: u32,
@@ -518,7 +523,7 @@ impl Settings {
 pub struct ObservedVerdict {
     /// Number of frames classified so far.
     pub frames: u64,
-    /// The last frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
+    /// The last frame's verdict, packed by [`Verdict::pack`](crate::verdict::Verdict::pack).
     pub verdict: u32,
     /// Length of the last frame in bytes, including any stripped VLAN tag but not the FCS.
     pub length: u32,

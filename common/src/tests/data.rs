@@ -5,7 +5,10 @@ use self::{
     Tag::{Untagged, Vlan7},
 };
 use super::{ESP, ICMP, ICMPV6, TCP, UDP};
-use crate::{Bytes, OuterTag, data};
+use crate::{
+    data,
+    frame::{Bytes, OuterTag},
+};
 
 // TCP flags.
 const SYN: u8 = 0x02;
@@ -214,7 +217,7 @@ fn fast_path_matches_only_bulk_traffic() {
             assert_eq!(data::is_bulk(&bytes), is_bulk, "{frame:02x?}");
             let needs_slow_path = data::attempt_destination(&bytes).is_some()
                 || data::answering_service(&bytes).is_some()
-                || crate::ParsedHeaders::parse(&bytes).is_neighbour();
+                || crate::classify::ParsedHeaders::parse(&bytes).is_neighbour();
             assert!(!(is_bulk && needs_slow_path), "{frame:02x?}");
         }
     }

@@ -2,8 +2,13 @@
 //! `tests` crate.
 
 use crate::{
-    Bytes, Check, Decision, Kind, NodeAddresses, Notes, OuterTag, Policy, Validate, Verdict,
-    classify, wire,
+    check::{Check, Validate},
+    classify::classify,
+    frame::{Bytes, OuterTag},
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes, Verdict},
+    wire,
 };
 
 mod arp;

@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use super::*;
-use crate::{MessageRole, ParsedHeaders};
+use crate::{classify::ParsedHeaders, neighbour::MessageRole};
 
 const UNTAGGED: &[u8] = &[];
 const VLAN_5_TAG: &[u8] = &[0x81, 0, 0, 5];

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use neighsteer_kubeclient::Verifier;
+use neighsteer_kubeclient::tls::Verifier;
 use tokio_rustls::rustls::{
     client::danger::ServerCertVerifier as _, crypto::ring::default_provider, pki_types::UnixTime,
 };

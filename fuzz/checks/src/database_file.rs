@@ -3,9 +3,9 @@
 
 use std::io::Read as _;
 
-use neighsteer::ovsdb::{
-    MonitorRequest, TableRequest,
+use neighsteer_ovsdb::{
     file::{Contents, DatabaseFile, FileError, is_database},
+    wire::monitor::{MonitorRequest, TableRequest},
 };
 use sha1::{Digest as _, Sha1};
 

@@ -1,7 +1,10 @@
 //! Fuzzes the parser for `ovs-ofctl dump-flows` output. Fully parsed flows must round-trip through
 //! `Display`.
 
-use neighsteer::openflow::{Action, Flow, parse_dump};
+use neighsteer_openflow::{
+    flow::{Action, Flow},
+    parse::parse_dump,
+};
 
 /// Returns `true` if no match or action was left as raw, unparsed text.
 pub(super) fn is_fully_parsed(flow: &Flow) -> bool {

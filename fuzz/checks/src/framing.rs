@@ -4,7 +4,7 @@
 //! stream.
 
 use bytes::{Bytes, BytesMut};
-use neighsteer::ovsdb::wire::{
+use neighsteer_ovsdb::wire::{
     frame::{FrameError, Framer},
     message::Incoming,
     outcome::parse_outcome,

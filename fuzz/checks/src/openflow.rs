@@ -1,8 +1,8 @@
 //! Decodes arbitrary bytes as OpenFlow messages from a bridge.
 
 use bytes::BytesMut;
-use neighsteer::openflow::{
-    Flow,
+use neighsteer_openflow::{
+    flow::Flow,
     wire::{Message, Received},
 };
 

@@ -6,14 +6,28 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer::{
-    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS, request as agent_request},
-    cli::commands::bindings::{OtherSources, Watch, report},
-    mirror::{BindingRow, GroupMembers, Settings, recompute},
-    ovsdb::{Change, MonitorRequest, TableRequest, Uuid, cache::Cache, wire::schema::layouts},
-    rows::{Applied, Database, Rows, Table},
-    time::{Millis, Now},
-    topology::{self, Incumbents, Topology},
+use neighsteer::cli::commands::bindings::{OtherSources, Watch, report};
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
+    mirroring::mirror::{
+        BindingRow, COLUMNS as MAC_BINDING_COLUMNS, GroupMembers, Settings, TABLE as MAC_BINDING,
+        recompute,
+    },
+    model::{
+        rows::{
+            Applied, Rows,
+            monitored::{Database, Table, monitored as agent_request},
+        },
+        topology::{self, Incumbents, Topology},
+    },
+};
+use neighsteer_ovsdb::{
+    cache::{Cache, Change},
+    value::Uuid,
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        schema::layouts,
+    },
 };
 
 use super::input::lines;

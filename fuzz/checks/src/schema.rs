@@ -1,6 +1,6 @@
 //! Fuzzes the parser that turns a `get_schema` reply into table layouts.
 
-use neighsteer::ovsdb::wire::schema::layouts;
+use neighsteer_ovsdb::wire::schema::layouts;
 
 use super::rows::request;
 

@@ -5,10 +5,13 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use neighsteer::ovsdb::{
-    Change, MonitorRequest, Row, TableRequest, Uuid,
-    cache::Cache,
-    wire::schema::{Layout, layouts},
+use neighsteer_ovsdb::{
+    cache::{Cache, Change},
+    value::{Row, Uuid},
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        schema::{Layout, layouts},
+    },
 };
 
 use super::input::lines;

@@ -1,23 +1,27 @@
 //! Measurements used by the demo and benchmarks: flow lookups per frame, ovs-vswitchd CPU time,
 //! first-ping latency and recovery from a stale MAC.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::time::{Duration, Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::{Duration, Instant},
+};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use serde::Serialize;
 
-use crate::control_plane;
-use crate::frames::{
-    self, arp, broadcast_arp_request,
-    ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
+use crate::{
+    control_plane,
+    frames::{
+        self, arp, broadcast_arp_request,
+        ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
+    },
+    lab::{
+        BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
+        wait_until,
+    },
+    stale_macs,
 };
-use crate::lab::{
-    BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
-    wait_until,
-};
-use crate::stale_macs;
 
 /// Number of frames sent to measure the cost of new neighbours. This is enough to use a measurable
 /// amount of CPU time with or without steering.

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 /// The Ethernet broadcast address.
 pub const BROADCAST: Mac = Mac([0xff; 6]);

@@ -19,7 +19,7 @@ pub use arp::Arp;
 pub use ethernet::{EthernetFrame, Framing, Tag};
 pub use ipv6::{Extension, Ipv6};
 pub use ndp::{Ndp, NdpOption};
-pub use neighsteer::ids::Mac;
+pub use neighsteer_common::ids::Mac;
 
 /// Hex-encodes a frame for `ovs-appctl ofproto/trace`.
 #[must_use]

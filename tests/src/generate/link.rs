@@ -1,6 +1,6 @@
 //! Strategies for link-layer headers: MACs, VLAN tags and EtherTypes.
 
-use neighsteer_common::OuterTag;
+use neighsteer_common::frame::OuterTag;
 use proptest::{collection::vec, prelude::*};
 
 use crate::frames::{

@@ -10,7 +10,7 @@ mod link;
 
 use std::{fmt, net::IpAddr};
 
-use neighsteer_common::{NodeAddresses, OuterTag, Policy};
+use neighsteer_common::{frame::OuterTag, node_addresses::NodeAddresses, policy::Policy};
 use proptest::{collection::vec, prelude::*, sample::Index};
 
 use crate::frames::{BRIDGE_MAC, EthernetFrame, HOST_IP, HOST_IP6, Mac, NODE_IP, NODE_IP6, hex};

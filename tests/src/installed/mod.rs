@@ -12,7 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::plan::COOKIE;
+use common::{TIMEOUT, write};
+use neighsteer_ovn::steering::plan::COOKIE;
 use serde_json::Value;
 
 use self::{image::Pod, machine::Machine};
@@ -22,7 +23,6 @@ use crate::{
     lab::{BRIDGE, BRIDGE_MAC, Lab, LabError, NODE_IPV4, Result, wait_until},
     stream::during_stream,
 };
-use common::{TIMEOUT, write};
 
 /// The stream is considered complete once no frame has arrived for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 
 use anyhow::Result;
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 use super::node::Node;
 use crate::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Namespace};

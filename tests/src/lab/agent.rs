@@ -9,10 +9,8 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::{
-    agent::api::socket,
-    datapath::{DEFAULT_BPFFS, bpffs},
-};
+use neighsteer::agent::api::socket;
+use neighsteer_datapath::{bpffs, pins::DEFAULT_BPFFS};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 use super::{
     Lab,

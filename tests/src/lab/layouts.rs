@@ -1,19 +1,22 @@
 //! Sets up alternative bridge layouts on the node: an Open vSwitch bond as the uplink, or a
 //! separate egress gateway bridge.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-use std::time::Duration;
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
-use super::Daemon;
-use super::Lab;
-use super::command::{run, run_with_input};
-use super::error::{Result, wait_until};
-use super::flows::{BridgePorts, FlowSet, render};
-use super::manager::REPLACE_FLOWS;
-use super::namespace::veth;
-use super::network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK};
+use super::{
+    Daemon, Lab,
+    command::{run, run_with_input},
+    error::{Result, wait_until},
+    flows::{BridgePorts, FlowSet, render},
+    manager::REPLACE_FLOWS,
+    namespace::veth,
+    network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK},
+};
 
 /// The bond created by [`Lab::bond_uplink`].
 pub const BOND: &str = "bond0";

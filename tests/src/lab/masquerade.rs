@@ -4,14 +4,15 @@
 //! Masquerade addresses never answer on the wire. Instead, static bindings and permanent neighbour
 //! entries map them to synthetic MACs.
 
-use std::fmt::Write as _;
-use std::net::IpAddr;
+use std::{fmt::Write as _, net::IpAddr};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
-use super::Lab;
-use super::error::Result;
-use super::network::{BRIDGE, Network};
+use super::{
+    Lab,
+    error::Result,
+    network::{BRIDGE, Network},
+};
 
 /// An IP address and its synthetic MAC.
 #[derive(Debug, Clone, Copy)]

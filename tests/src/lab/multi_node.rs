@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use serde_json::{Value, json};
 
 use super::{

@@ -6,7 +6,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 /// The node's name in Kubernetes.
 pub const NODE: &str = "ovn-worker.lab";

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use serde_json::{Value, json};
 
 use super::{

@@ -12,18 +12,26 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer::{
-    agent::{
-        bindings::mirrors::{Mirrors, WriteEvent},
-        clock::Clock,
+use neighsteer::agent::{
+    bindings::mirrors::{Mirrors, WriteEvent},
+    clock::Clock,
+};
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_ovn::{
+    mirroring::mirror::{GroupMembers, MirrorTo, Mode, RowOperation, Settings, Status},
+    model::topology::{
+        AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, OnLink, host_endpoint::HostEndpoint,
     },
-    ids::{Mac, OfPort},
-    mirror::{GroupMembers, MirrorTo, Mode, RowOperation, Settings, Status},
-    ovsdb::{
-        Batch, Change, Client, Event, Monitor, MonitorCondition, OperationResult, Options, Remote,
-        SessionError, TransactError, Uuid,
-    },
-    topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, OnLink},
+};
+use neighsteer_ovsdb::{
+    cache::Change,
+    client::{Client, Monitor},
+    error::{SessionError, TransactError},
+    options::Options,
+    pending::{Batch, Event},
+    remote::Remote,
+    value::Uuid,
+    wire::{monitor::MonitorCondition, outcome::OperationResult},
 };
 use tokio::task::JoinHandle;
 

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use etherparse::ArpPacketSlice;
-use neighsteer_common::{Kind, Policy};
+use neighsteer_common::{policy::Policy, verdict::Kind};
 
 use super::ipv6;
 

@@ -1,7 +1,7 @@
 //! Classifies ARP packets for the oracle and flags malformed or suspicious fields.
 
 use etherparse::ArpPacketSlice;
-use neighsteer_common::{Kind, Notes};
+use neighsteer_common::verdict::{Kind, Notes};
 
 use super::link::is_multicast;
 

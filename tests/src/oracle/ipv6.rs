@@ -8,7 +8,10 @@ use std::net::Ipv6Addr;
 use etherparse::{
     Icmpv6Slice, IpAuthHeaderSlice, Ipv6FragmentHeaderSlice, Ipv6HeaderSlice, Ipv6RawExtHeaderSlice,
 };
-use neighsteer_common::{Kind, Notes, wire::MAX_EXTENSION_HEADERS};
+use neighsteer_common::{
+    verdict::{Kind, Notes},
+    wire::MAX_EXTENSION_HEADERS,
+};
 
 use super::datapath::Datapath;
 

@@ -1,7 +1,7 @@
 //! Parses a frame's Ethernet header, VLAN tags and LLC/SNAP header the way Open vSwitch does.
 
 use etherparse::{Ethernet2HeaderSlice, SingleVlanHeaderSlice};
-use neighsteer_common::{Notes, OuterTag};
+use neighsteer_common::{frame::OuterTag, verdict::Notes};
 
 use super::datapath::Datapath;
 

@@ -11,10 +11,14 @@ mod datapath;
 mod ipv6;
 mod link;
 
-use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
+pub use datapath::Datapath;
+use neighsteer_common::{
+    frame::OuterTag,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes, Verdict},
+};
 
 use self::{announced::AnnouncedAddress, link::is_multicast};
-pub use datapath::Datapath;
 
 const ETHERTYPE_ARP: u16 = 0x0806;
 const ETHERTYPE_IPV6: u16 = 0x86dd;

@@ -4,20 +4,21 @@
 //! A *history* is a scripted sequence of network events. It is played on *twin* labs, one with the
 //! agent and a baseline without it.
 
-use std::net::IpAddr;
-use std::path::Path;
-use std::thread;
-use std::time::Duration;
+use std::{net::IpAddr, path::Path, thread, time::Duration};
 
 use anyhow::{Result, ensure};
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
+use neighsteer_datapath::{bpffs, pins::DEFAULT_BPFFS};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::history::{Address, Agent, AgentStep, Host};
-use super::node::{Mode, Node, TIMEOUT};
-use crate::lab::{self, BRIDGE, Daemon, node_manifest, wait_until};
-use crate::rig::LockHolder;
+use super::{
+    history::{Address, Agent, AgentStep, Host},
+    node::{Mode, Node, TIMEOUT},
+};
+use crate::{
+    lab::{self, BRIDGE, Daemon, node_manifest, wait_until},
+    rig::LockHolder,
+};
 
 /// The other node's name.
 const PEER: &str = "ovn-worker2.lab";

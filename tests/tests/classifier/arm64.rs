@@ -43,7 +43,7 @@ fn skip_reason(program: &Path) -> Option<String> {
 fn corpus_verdicts_match_on_arm64() {
     let program = arm64_program();
     if let Some(reason) = skip_reason(&program) {
-        neighsteer_tests::skip(reason);
+        neighsteer_tests::skip::skip(reason);
         return;
     }
 

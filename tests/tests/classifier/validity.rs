@@ -4,7 +4,11 @@
 use std::{cell::Cell, net::Ipv6Addr};
 
 use etherparse::{EtherType, Icmpv6Slice, Ipv6ExtensionSlice, LaxNetSlice, LaxSlicedPacket};
-use neighsteer_common::{Bytes, Kind, Notes, Verdict, classify};
+use neighsteer_common::{
+    classify::classify,
+    frame::Bytes,
+    verdict::{Kind, Notes, Verdict},
+};
 use neighsteer_tests::{
     corpus,
     frames::{

@@ -2,7 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Notes, Policy, Verdict, classify};
+use neighsteer_common::{
+    classify::classify,
+    frame::Bytes,
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind, Notes, Verdict},
+};
 use neighsteer_tests::{
     corpus,
     generate::{self, Case},

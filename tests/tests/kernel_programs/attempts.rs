@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use etherparse::PacketBuilder;
-use neighsteer::datapath::{self, Hook, load, packet::PacketSocket};
+use neighsteer_datapath::{attach::attach, attempts, hook::Hook, load, packet::PacketSocket};
 use neighsteer_tests::lab::wait_until;
 
 use crate::veth::*;
@@ -92,7 +92,7 @@ impl Unanswered {
 
 fn unanswered_syns(pair: &VethPair, host: &str) -> Option<Unanswered> {
     let host: IpAddr = host.parse().unwrap();
-    let entry = datapath::destinations(UPLINK, &pair.bpffs())
+    let entry = attempts::destinations(UPLINK, &pair.bpffs())
         .unwrap()
         .into_iter()
         .find(|destination| IpAddr::from(destination.attempts.address).to_canonical() == host)?;
@@ -121,7 +121,7 @@ fn wait_for_syns(pair: &VethPair, host: &str, expected: Unanswered) {
 #[test]
 fn reply_is_only_expected_from_known_open_ports() {
     let Some(pair) = VethPair::new() else { return };
-    datapath::attach(&pair.options(Hook::Tc)).unwrap();
+    attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
         send_syn(node, host, 80);
         wait_for_syns(
@@ -136,7 +136,7 @@ fn reply_is_only_expected_from_known_open_ports() {
         wait_for_syns(&pair, host, Unanswered::NONE);
 
         // Reattach, as a restarted agent does. Port 80 must still count as open afterwards.
-        datapath::attach(&pair.options(Hook::Tc)).unwrap();
+        attach(&pair.options(Hook::Tc)).unwrap();
         // No reply is expected from another port, or for another source address.
         send_syn(node, host, 81);
         send_syn(egress_ip, host, 80);
@@ -189,7 +189,7 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     for [node, _, host, other] in FAMILIES {
         let other_hosts_ack = segment(Endpoint::host(other, 22), Endpoint::node(node), ACK);
         // Reattach to reset the number of incoming packets that the program still has to inspect.
-        datapath::attach(&pair.options(Hook::Tc)).unwrap();
+        attach(&pair.options(Hook::Tc)).unwrap();
         send_syn(node, host, 80);
         // After a first SYN, the program inspects only one packet from that MAC. The other host
         // shares the MAC and sends first, so the host's ACK is missed and both SYNs count.
@@ -219,7 +219,7 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
 #[test]
 fn unsolicited_syn_ack_does_not_mark_port_as_open() {
     let Some(pair) = VethPair::new() else { return };
-    datapath::attach(&pair.options(Hook::Tc)).unwrap();
+    attach(&pair.options(Hook::Tc)).unwrap();
     for [node, _, host, _] in FAMILIES {
         send_syn(node, host, 80);
         receive_segment(node, host, 80, SYN | ACK);
@@ -247,7 +247,7 @@ fn attempts_outside_gateway_vlan_are_ignored() {
     for (gateway_vlan, [node, _, host, _]) in [None, Some(5)].into_iter().zip(FAMILIES) {
         let mut options = pair.options(Hook::Tc);
         options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;
-        datapath::attach(&options).unwrap();
+        attach(&options).unwrap();
         for vlan in [None, Some(5), Some(300)] {
             let mut frame = segment(Endpoint::node(node), Endpoint::host(host, 80), SYN);
             let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());

@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use neighsteer::datapath::{self, AttachOptions, Direction, State};
-use neighsteer_common::Validate;
+use neighsteer_common::{abi::Direction, check::Validate};
+use neighsteer_datapath::{attach::AttachOptions, detach::detach, read::State};
 use nix::mount::{MsFlags, mount};
 
 use crate::veth::*;
@@ -50,19 +50,27 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
 
 fn attach_replace_and_detach(options: &AttachOptions) {
     for is_reattach in [false, true] {
-        let attached = datapath::attach(options)
+        let attached = neighsteer_datapath::attach::attach(options)
             .unwrap_or_else(|error| panic!("{}", format_error_chain(&error)));
         assert_eq!(attached.replaced, is_reattach);
         assert_eq!(attached.counters_kept, is_reattach);
-        let attachments = datapath::attachments(&options.bpffs).unwrap();
+        let attachments = neighsteer_datapath::read::attachments(&options.bpffs).unwrap();
         let states: Vec<_> = attachments
             .iter()
             .map(|attachment| attachment.state)
             .collect();
         assert_eq!(states, [State::Attached]);
     }
-    assert_eq!(datapath::counters(UPLINK, &options.bpffs).unwrap(), []);
-    let was_attached = datapath::detach(UPLINK, &options.bpffs).unwrap();
+    assert_eq!(
+        neighsteer_datapath::read::counters(UPLINK, &options.bpffs).unwrap(),
+        []
+    );
+    let was_attached = detach(UPLINK, &options.bpffs).unwrap();
     assert!(was_attached);
-    assert_eq!(datapath::attachments(&options.bpffs).unwrap().len(), 0);
+    assert_eq!(
+        neighsteer_datapath::read::attachments(&options.bpffs)
+            .unwrap()
+            .len(),
+        0
+    );
 }

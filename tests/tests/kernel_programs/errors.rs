@@ -3,14 +3,19 @@
 use std::{env, fs, path::PathBuf, process::Command};
 
 use aya::maps::{HashMap, MapData, PerCpuHashMap};
-use neighsteer::datapath::{self, AttachOptions, DatapathError, Direction, Hook, Mode, load};
-
-use neighsteer_common::{Validate, abi};
+use neighsteer_common::{abi, abi::Direction, check::Validate};
+use neighsteer_datapath::{
+    attach::AttachOptions,
+    detach::detach,
+    error::DatapathError,
+    hook::{Hook, Mode},
+    load, read,
+};
 
 use crate::veth::*;
 
 fn attach_error(pair: &VethPair, hook: Hook) -> String {
-    format_error_chain(&datapath::attach(&pair.options(hook)).unwrap_err())
+    format_error_chain(&neighsteer_datapath::attach::attach(&pair.options(hook)).unwrap_err())
 }
 
 fn attached_programs() -> String {
@@ -27,7 +32,7 @@ fn missing_interface_is_reported() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     options.interface = "eth7".to_owned();
-    let error = datapath::attach(&options).unwrap_err();
+    let error = neighsteer_datapath::attach::attach(&options).unwrap_err();
     assert!(matches!(error, DatapathError::NoInterface { .. }));
     assert_eq!(
         error.to_string(),
@@ -54,7 +59,7 @@ fn incompatible_pinned_map_error_shows_both_layouts() {
         assert!(error.contains(shape), "{error}");
     }
 
-    let error = datapath::counters(UPLINK, &pair.bpffs()).unwrap_err();
+    let error = read::counters(UPLINK, &pair.bpffs()).unwrap_err();
     assert!(
         matches!(error, DatapathError::CountersShape { .. }),
         "{error}"
@@ -84,7 +89,8 @@ fn object_with_wrong_abi_version_is_rejected() {
         offset += start + name.len();
         object[offset - 1] = b'9';
     }
-    let error = datapath::attach::attach_object(&pair.options(Hook::Tc), &object).unwrap_err();
+    let error =
+        neighsteer_datapath::attach::attach_object(&pair.options(Hook::Tc), &object).unwrap_err();
     assert!(matches!(error, DatapathError::ObjectAbi), "{error}");
     assert!(pair.is_clean());
     assert_nothing_attached();
@@ -97,7 +103,7 @@ fn foreign_xdp_program_is_not_replaced() {
     // Use another bpffs, so that the attached program looks like a foreign one.
     let mut options = pair.options(Hook::Xdp);
     options.bpffs = pair.second_bpffs();
-    let error = datapath::attach(&options).unwrap_err();
+    let error = neighsteer_datapath::attach::attach(&options).unwrap_err();
     assert!(
         matches!(error, DatapathError::XdpBusy { .. }),
         "{}",
@@ -112,7 +118,7 @@ fn invalid_bpffs_mount_point_is_reported() {
     let Some(pair) = VethPair::new() else { return };
     let file = pair.bpffs();
     fs::write(&file, "").unwrap();
-    let error = datapath::attach(&pair.options(Hook::Tc)).unwrap_err();
+    let error = neighsteer_datapath::attach::attach(&pair.options(Hook::Tc)).unwrap_err();
     let text = error.to_string();
     let expected = format!("cannot mount bpffs on {}", file.display());
     assert!(text.starts_with(&expected), "{text}");
@@ -145,16 +151,16 @@ fn permission_error_lists_required_capabilities() {
             bpffs: PathBuf::from("/nonexistent"),
             clsact: false,
         };
-        let error = datapath::attach(&options).unwrap_err();
+        let error = neighsteer_datapath::attach::attach(&options).unwrap_err();
         assert!(matches!(error, DatapathError::Permission), "{error}");
         assert!(
             error
                 .to_string()
                 .contains("CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN")
         );
-        let error = datapath::detach("lo", &options.bpffs).unwrap_err();
+        let error = detach("lo", &options.bpffs).unwrap_err();
         assert!(matches!(error, DatapathError::Permission), "{error}");
-        let error = datapath::counters("lo", &options.bpffs).unwrap_err();
+        let error = read::counters("lo", &options.bpffs).unwrap_err();
         assert!(matches!(error, DatapathError::Permission), "{error}");
         return;
     }

@@ -3,16 +3,16 @@
 
 use std::net::IpAddr;
 
-use neighsteer::datapath::{packet::PacketSocket, read::now_ns};
 use neighsteer_common::{
-    Policy,
     abi::{
         Direction::{Egress, Ingress},
         TC_INGRESS,
     },
     ids::Mac,
+    policy::Policy,
     reachability::TICK_SHIFT,
 };
+use neighsteer_datapath::{packet::PacketSocket, read::now_ns};
 use neighsteer_tests::{
     kernel::{Programs, SHIPPED},
     lab::wait_until,

@@ -1,7 +1,18 @@
 //! Sends frames over a veth pair and checks how the eBPF programs count them on each hook.
 
-use neighsteer::datapath::{self, Direction, Hook, Mode, Warning, packet::PacketSocket};
-use neighsteer_common::{Decision, Kind, Policy, Validate};
+use neighsteer_common::{
+    abi::Direction,
+    check::Validate,
+    policy::Policy,
+    verdict::{Decision, Kind},
+};
+use neighsteer_datapath::{
+    attach::Warning,
+    detach::detach,
+    hook::{Hook, Mode},
+    packet::PacketSocket,
+    read,
+};
 use neighsteer_tests::frames::{ipv6, ndp::NEIGHBOR_ADVERTISEMENT};
 
 use crate::veth::*;
@@ -44,7 +55,7 @@ fn vlan_handling_is_identical_on_all_hooks() {
                 gateway_vlan,
                 ..POLICY
             });
-            datapath::attach(&options).unwrap();
+            neighsteer_datapath::attach::attach(&options).unwrap();
             for (tags, with_vlan, without_vlan) in VLAN_CASES {
                 let decision = if gateway_vlan.is_some() {
                     with_vlan
@@ -81,7 +92,7 @@ fn egress_and_ingress_are_counted_separately() {
     for clsact in [false, true] {
         options.clsact = clsact;
         options.validate = Validate::Drop;
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         let egress_socket = PacketSocket::open(UPLINK).unwrap();
@@ -93,9 +104,9 @@ fn egress_and_ingress_are_counted_separately() {
             .map(|counter| counter.direction)
             .collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
-        let senders = datapath::senders(UPLINK, &pair.bpffs()).unwrap();
+        let senders = read::senders(UPLINK, &pair.bpffs()).unwrap();
         assert_eq!(senders.len(), 2, "{senders:?}");
-        let events = datapath::events(UPLINK, &pair.bpffs()).unwrap();
+        let events = neighsteer_datapath::events::events(UPLINK, &pair.bpffs()).unwrap();
         let directions: Vec<_> = events.iter().map(|event| event.direction).collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
         pair.detach();
@@ -142,7 +153,7 @@ fn headers_in_nonlinear_data_are_parsed() {
     for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         send(&arp);
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         send(&ndp);
@@ -176,16 +187,16 @@ fn xdp_falls_back_to_generic_mode() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Xdp);
     options.interface = "lo".to_owned();
-    let attached = datapath::attach(&options).unwrap();
+    let attached = neighsteer_datapath::attach::attach(&options).unwrap();
     assert_eq!(attached.mode, Mode::XdpGeneric);
     assert!(matches!(
         attached.warnings[..],
         [Warning::GenericXdp { .. }, ..]
     ));
-    let reattached = datapath::attach(&options).unwrap();
+    let reattached = neighsteer_datapath::attach::attach(&options).unwrap();
     assert_eq!(reattached.mode, Mode::XdpGeneric);
     assert!(reattached.replaced);
-    assert!(datapath::detach("lo", &pair.bpffs()).unwrap());
+    assert!(detach("lo", &pair.bpffs()).unwrap());
 }
 
 #[test]

@@ -3,8 +3,19 @@
 use std::fs;
 
 use aya::programs::{SchedClassifier, TcAttachType};
-use neighsteer::datapath::{self, AttachOptions, DatapathError, Hook, Mode, State};
-use neighsteer_common::{Decision, Kind, Policy};
+use neighsteer_common::{
+    policy::Policy,
+    verdict::{Decision, Kind},
+};
+use neighsteer_datapath::{
+    attach::AttachOptions,
+    detach::detach,
+    error::DatapathError,
+    hook::{Hook, Mode},
+    netlink::filter,
+    pins::Pins,
+    read::State,
+};
 use neighsteer_tests::{lab::wait_until, vm};
 use nix::sched::{CloneFlags, unshare};
 
@@ -18,7 +29,7 @@ fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
     assert!(!attached.replaced && !attached.counters_kept);
     assert_eq!(attached.mode, tc_mode());
 
-    let pins = datapath::pins::Pins::new(&pair.bpffs(), UPLINK);
+    let pins = Pins::new(&pair.bpffs(), UPLINK);
     assert_eq!(pins.directory(), pair.pins());
     for pin in pin_names(attached.mode) {
         assert!(pins.map(pin).exists(), "{pin}");
@@ -36,11 +47,11 @@ fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
         assert_eq!(counter.interface_index, attached.interface_index);
         // One ARP frame is 42 bytes long.
         assert_eq!(counter.bytes, 42);
-        let age = datapath::read::now_ns() - counter.last_seen_ns;
+        let age = neighsteer_datapath::read::now_ns() - counter.last_seen_ns;
         assert!(age < 60_000_000_000, "{age} ns");
     }
 
-    let attachments = datapath::attachments(&pair.bpffs()).unwrap();
+    let attachments = neighsteer_datapath::read::attachments(&pair.bpffs()).unwrap();
     assert_eq!(attachments.len(), 1);
     assert_eq!(attachments[0].interface, UPLINK);
     assert_eq!(attachments[0].state, State::Attached);
@@ -55,7 +66,7 @@ fn detach_removes_all_programs_and_pins() {
         for clsact in [false, true] {
             let mut options = pair.options(hook);
             options.clsact = clsact;
-            datapath::attach(&options).unwrap();
+            neighsteer_datapath::attach::attach(&options).unwrap();
             assert!(pair.detach());
             assert!(pair.is_clean(), "{hook}");
             let programs = run("bpftool", &["net", "show", "dev", UPLINK]);
@@ -79,7 +90,7 @@ fn reattach_replaces_program_and_keeps_counters() {
     ] {
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        let first = datapath::attach(&options).unwrap();
+        let first = neighsteer_datapath::attach::attach(&options).unwrap();
         assert_eq!(first.mode, mode);
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
@@ -88,7 +99,7 @@ fn reattach_replaces_program_and_keeps_counters() {
             bridge_mac: SENDER_MAC,
             ..POLICY
         });
-        let second = datapath::attach(&options).unwrap();
+        let second = neighsteer_datapath::attach::attach(&options).unwrap();
         assert!(second.replaced && second.counters_kept);
         assert_eq!(second.mode, mode);
         assert_ne!(second.program_id, first.program_id);
@@ -107,10 +118,14 @@ fn frames_are_counted_exactly_once_during_replacement() {
     for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         let sent = send_during(&arp_reply(BRIDGE_MAC), || {
             for _ in 0..vm::cases(5).max(2) {
-                assert!(datapath::attach(&options).unwrap().replaced);
+                assert!(
+                    neighsteer_datapath::attach::attach(&options)
+                        .unwrap()
+                        .replaced
+                );
             }
         });
         assert!(sent > 0);
@@ -134,7 +149,10 @@ fn changing_the_hook_leaves_one_program() {
     for (sent, (AttachMethod { hook, clsact }, mode)) in (1..).zip(steps) {
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        assert_eq!(datapath::attach(&options).unwrap().mode, mode);
+        assert_eq!(
+            neighsteer_datapath::attach::attach(&options).unwrap().mode,
+            mode
+        );
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
     }
@@ -150,7 +168,7 @@ fn stale_pins_from_deleted_interface_are_replaced() {
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         ip(&["link", "del", UPLINK]);
         assert_eq!(
-            datapath::attachments(&pair.bpffs()).unwrap()[0].state,
+            neighsteer_datapath::read::attachments(&pair.bpffs()).unwrap()[0].state,
             State::Stale
         );
         pair.create_interfaces();
@@ -186,18 +204,18 @@ fn attach_after_rename_replaces_existing_program() {
         ip(&[
             "link", "add", RENAMED, "type", "veth", "peer", "name", "other",
         ]);
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         ip(&["link", "del", RENAMED]);
 
         pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         rename(UPLINK, RENAMED);
-        let attached = datapath::attach(&options).unwrap();
+        let attached = neighsteer_datapath::attach::attach(&options).unwrap();
         assert!(attached.replaced);
         send(&arp_reply(BRIDGE_MAC));
         let check_count = || {
-            let counters = datapath::counters(RENAMED, &pair.bpffs()).unwrap();
+            let counters = neighsteer_datapath::read::counters(RENAMED, &pair.bpffs()).unwrap();
             let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
             // A clsact filter has no BPF link, so its old counters cannot be found after the
             // rename.
@@ -209,7 +227,7 @@ fn attach_after_rename_replaces_existing_program() {
             }
         };
         wait_until(TIMEOUT, "each frame to be counted once", check_count).unwrap();
-        assert!(datapath::detach(RENAMED, &pair.bpffs()).unwrap());
+        assert!(detach(RENAMED, &pair.bpffs()).unwrap());
         pair.detach();
         assert!(pair.is_clean());
         rename(RENAMED, UPLINK);
@@ -226,7 +244,7 @@ fn attach_does_not_steal_link_from_other_namespace() {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     pair.create_interfaces();
     for hook in [Hook::Tc, Hook::Xdp] {
-        let error = datapath::attach(&pair.options(hook)).unwrap_err();
+        let error = neighsteer_datapath::attach::attach(&pair.options(hook)).unwrap_err();
         assert!(
             matches!(error, DatapathError::AttachedElsewhere { .. }),
             "{error}"
@@ -271,9 +289,9 @@ fn attach_recovers_pins_after_crash() {
     // A clsact filter stays attached even if all pins are removed.
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
-    datapath::attach(&options).unwrap();
+    neighsteer_datapath::attach::attach(&options).unwrap();
     fs::remove_dir_all(&pins).unwrap();
-    let attached = datapath::attach(&options).unwrap();
+    let attached = neighsteer_datapath::attach::attach(&options).unwrap();
     assert!(attached.replaced && !attached.counters_kept);
     send(&arp_reply(BRIDGE_MAC));
     pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
@@ -285,13 +303,14 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
     let no_bond_members = [];
-    let attach =
-        |is_offloaded| datapath::attach::attach_member(&options, &no_bond_members, is_offloaded);
+    let attach = |is_offloaded| {
+        neighsteer_datapath::attach::attach_member(&options, &no_bond_members, is_offloaded)
+    };
     let qdisc = |verb, kind| run("tc", &["qdisc", verb, "dev", UPLINK, kind]);
     let attach_without_offload = || attach(false);
     let attach_with_offload = || attach(true);
     attach_without_offload().unwrap();
-    assert!(datapath::netlink::is_in_clsact(UPLINK));
+    assert!(filter::is_in_clsact(UPLINK));
 
     // Apply the fix that `doctor` suggests.
     qdisc("del", "clsact");
@@ -299,7 +318,7 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     assert!(error.contains("hw-offload is on"), "{error}");
     qdisc("add", "ingress");
     attach_with_offload().unwrap();
-    assert!(!datapath::netlink::is_in_clsact(UPLINK));
+    assert!(!filter::is_in_clsact(UPLINK));
     send(&arp_reply(BRIDGE_MAC));
     pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
 }
@@ -309,7 +328,7 @@ fn no_filter_is_added_to_a_shared_block() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
-    assert!(!datapath::netlink::has_shared_block(UPLINK));
+    assert!(!filter::has_shared_block(UPLINK));
     run(
         "tc",
         &[
@@ -323,6 +342,7 @@ fn no_filter_is_added_to_a_shared_block() {
         ],
     );
     let is_offloaded = true;
-    let error = datapath::attach::attach_member(&options, &[], is_offloaded).unwrap_err();
+    let error =
+        neighsteer_datapath::attach::attach_member(&options, &[], is_offloaded).unwrap_err();
     assert!(error.is_shared_block(), "{error}");
 }

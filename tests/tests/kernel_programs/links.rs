@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, process::Stdio};
 
-use neighsteer::datapath::netlink::LinkWatch;
+use neighsteer_datapath::netlink::LinkWatch;
 use neighsteer_tests::vm;
 use tokio::time::timeout;
 

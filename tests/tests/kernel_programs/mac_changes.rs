@@ -7,14 +7,15 @@ use std::{
     time::Instant,
 };
 
-use neighsteer::{
-    datapath::{
-        self, AttachOptions, Hook, MacChange, MacChangeMaps, MacChanges, attach::attach_member,
-        packet::PacketSocket,
-    },
-    ids::Mac,
+use neighsteer_common::{abi, ids::Mac};
+use neighsteer_datapath::{
+    attach::{AttachOptions, attach_member},
+    hook::Hook,
+    mac_changes::{MacChange, MacChangeMaps, MacChanges},
+    packet::PacketSocket,
+    pins::Pins,
+    read,
 };
-use neighsteer_common::abi;
 use neighsteer_tests::{frames, lab::wait_until};
 use tokio::io::unix::AsyncFd;
 
@@ -40,7 +41,7 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
 /// Sends frames and waits until the program on `interface` has counted them.
 fn deliver(pair: &VethPair, sending_interface: &str, interface: &str, frames: &[Vec<u8>]) {
     let packet_count = || {
-        let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
+        let counters = read::counters(interface, &pair.bpffs()).unwrap();
         counters.iter().map(|counter| counter.packets).sum::<u64>()
     };
     let socket = PacketSocket::open(sending_interface).unwrap();
@@ -247,7 +248,7 @@ fn reports_are_only_available_on_uplinks() {
             policy,
             ..pair.options(Hook::Tc)
         };
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         let reader = MacChanges::open(UPLINK, &pair.bpffs());
         assert_eq!(reader.is_ok(), policy.is_some());
     }
@@ -285,7 +286,7 @@ fn bond_members_share_reports_until_removed() {
     let maps = |interface| MacChangeMaps::for_interface(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND_UPLINK));
     let sent_frames = |interface| {
-        let pin = datapath::pins::Pins::new(&pair.bpffs(), interface).map("sent_frames");
+        let pin = Pins::new(&pair.bpffs(), interface).map("sent_frames");
         aya::maps::MapInfo::from_pin(pin).unwrap().id()
     };
     assert_eq!(sent_frames(UPLINK), sent_frames(SECOND_UPLINK));

@@ -3,10 +3,15 @@
 use std::fs;
 
 use aya::maps::{HashMap, Map, MapData, MapInfo};
-use neighsteer::datapath::{self, AttachOptions, Hook, MacChangeMaps, attach::attach_member, read};
 use neighsteer_common::{
-    Decision, Kind,
     abi::{self, RequestCounts, RequestKey},
+    verdict::{Decision, Kind},
+};
+use neighsteer_datapath::{
+    attach::{AttachOptions, attach_member},
+    hook::Hook,
+    mac_changes::MacChangeMaps,
+    read,
 };
 use nix::{
     mount::{MsFlags, mount},
@@ -54,7 +59,7 @@ fn assert_reply_is_counted(pair: &VethPair, count: u64) {
     send(&arp_reply(BRIDGE_MAC));
     pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, count);
     neighsteer_tests::lab::wait_until(TIMEOUT, "the sender's count", || {
-        let senders = datapath::senders(UPLINK, &pair.bpffs()).unwrap();
+        let senders = read::senders(UPLINK, &pair.bpffs()).unwrap();
         match senders.as_slice() {
             [sender] if sender.answered == count => Ok(()),
             _ => Err(format!("{senders:?}")),
@@ -126,7 +131,7 @@ fn maps_of_other_ports_do_not_grow() {
         policy: None,
         ..pair.options(Hook::Tc)
     };
-    datapath::attach(&options).unwrap();
+    neighsteer_datapath::attach::attach(&options).unwrap();
     assert_eq!(counting_pins(&pair), RELEASED_PINS);
 }
 

@@ -3,8 +3,13 @@
 use std::{fs, path::PathBuf};
 
 use aya::maps::{HashMap, MapData};
-use neighsteer::datapath::{self, AttachOptions, Hook, Mode, pins};
-use neighsteer_common::{Decision, Kind};
+use neighsteer_common::verdict::{Decision, Kind};
+use neighsteer_datapath::{
+    attach::AttachOptions,
+    detach::detach,
+    hook::{Hook, Mode},
+    pins, read,
+};
 use neighsteer_tests::lab::wait_until;
 
 use crate::{errors::assert_nothing_attached, veth::*};
@@ -43,12 +48,12 @@ fn frames_are_counted_exactly_once_during_version_change() {
     for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        datapath::attach(&options).unwrap();
+        neighsteer_datapath::attach::attach(&options).unwrap();
         let sent = send_during(&arp_reply(BRIDGE_MAC), || {
             // The current version is 5, so these are four upgrades and one downgrade.
             for version in ["v1", "v2", "v3", "v4", "v6"] {
                 let other_pins = move_pins_to_version(&pair, version);
-                let attached = datapath::attach(&options).unwrap();
+                let attached = neighsteer_datapath::attach::attach(&options).unwrap();
                 assert!(attached.replaced && attached.counters_kept, "{version}");
                 assert!(!other_pins.exists(), "{version}");
             }
@@ -71,7 +76,11 @@ fn upgrade_to_different_hook_leaves_one_program() {
         move_pins_to_version(&pair, "v2");
         let mut options = pair.options(hook);
         options.clsact = clsact;
-        assert!(datapath::attach(&options).unwrap().replaced);
+        assert!(
+            neighsteer_datapath::attach::attach(&options)
+                .unwrap()
+                .replaced
+        );
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
     }
@@ -105,7 +114,7 @@ fn failed_load_leaves_old_version_intact() {
     let other_pins = move_pins_to_version(&pair, "v2");
     let before = entry_count(&other_pins);
     let options = pair.options(Hook::Tc);
-    datapath::attach::attach_object(&options, b"no object").unwrap_err();
+    neighsteer_datapath::attach::attach_object(&options, b"no object").unwrap_err();
     assert_eq!(entry_count(&other_pins), before);
     assert!(!pair.pins().exists());
     let attached = pair.attach(Hook::Tc);
@@ -129,18 +138,27 @@ fn upgrade_handles_renamed_interface() {
         ip(&["link", "set", UPLINK, "down"]);
         ip(&["link", "set", UPLINK, "name", RENAMED]);
         bring_up(RENAMED);
-        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        let interfaces =
+            neighsteer_datapath::other_versions::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), [RENAMED]);
-        assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_some());
-        let attached = datapath::attach(&AttachOptions {
+        assert!(
+            neighsteer_datapath::other_versions::other_version(&bpffs, RENAMED)
+                .unwrap()
+                .is_some()
+        );
+        let attached = neighsteer_datapath::attach::attach(&AttachOptions {
             interface: RENAMED.to_owned(),
             ..pair.options(hook)
         });
         assert!(attached.unwrap().replaced);
-        assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_none());
+        assert!(
+            neighsteer_datapath::other_versions::other_version(&bpffs, RENAMED)
+                .unwrap()
+                .is_none()
+        );
         send(&arp_reply(BRIDGE_MAC));
         let check_count = || {
-            let counters = datapath::counters(RENAMED, &bpffs).unwrap();
+            let counters = read::counters(RENAMED, &bpffs).unwrap();
             match counters.iter().map(|counter| counter.packets).sum() {
                 2_u64 => Ok(()),
                 packets => Err(packets.to_string()),
@@ -148,7 +166,7 @@ fn upgrade_handles_renamed_interface() {
         };
         wait_until(TIMEOUT, "both frames to be counted", check_count).unwrap();
 
-        assert!(datapath::detach(RENAMED, &bpffs).unwrap());
+        assert!(detach(RENAMED, &bpffs).unwrap());
         assert!(pair.is_clean());
         ip(&["link", "set", RENAMED, "down"]);
         ip(&["link", "set", RENAMED, "name", UPLINK]);
@@ -168,7 +186,7 @@ fn detach_removes_program_despite_unremovable_pins() {
                 .join(format!("neighsteer/{version}/uplink%2e5/unremovable"));
             pair.attach(hook);
             fs::create_dir_all(&directory).unwrap();
-            let error = datapath::detach(UPLINK, &pair.bpffs()).unwrap_err();
+            let error = detach(UPLINK, &pair.bpffs()).unwrap_err();
             assert!(error.to_string().contains("unremovable"), "{error}");
             assert!(!pair.pins().exists());
             assert_nothing_attached();

@@ -3,8 +3,8 @@
 use std::{fs, net::IpAddr, time::Duration};
 
 use etherparse::PacketBuilder;
-use neighsteer::datapath::{self, Hook, packet::PacketSocket, paths::Paths};
 use neighsteer_common::{ids::Mac, reachability::TICK_SHIFT};
+use neighsteer_datapath::{attach::attach, hook::Hook, packet::PacketSocket, paths::Paths, read};
 use neighsteer_tests::lab::wait_until;
 use nix::time::{ClockId, clock_gettime};
 
@@ -69,18 +69,14 @@ pub fn packet(from: ([u8; 6], IpAddr), to: ([u8; 6], IpAddr), transport: Transpo
 pub fn attach_and_track(pair: &VethPair, gateway_vlan: Option<u16>) -> Paths {
     // An unused slot looks as if it had a packet at boot, so it is not free for the first 4 s. A
     // virtual machine can get here sooner.
-    wait_until(
-        TIMEOUT,
-        "an uptime of 5 s",
-        || match datapath::read::now_ns() {
-            5_000_000_000.. => Ok(()),
-            uptime_ns => Err(uptime_ns),
-        },
-    )
+    wait_until(TIMEOUT, "an uptime of 5 s", || match read::now_ns() {
+        5_000_000_000.. => Ok(()),
+        uptime_ns => Err(uptime_ns),
+    })
     .unwrap();
     let mut options = pair.options(Hook::Tc);
     options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;
-    datapath::attach(&options).unwrap();
+    attach(&options).unwrap();
     let mut paths = Paths::open(UPLINK, &pair.bpffs()).unwrap();
     let with_neighbours = true;
     paths.track(&subnets(), with_neighbours).unwrap();
@@ -265,7 +261,7 @@ fn probe_of_a_replaced_mac_is_not_counted_as_a_request() {
         for (node, _) in subnets() {
             let (own, host) = ((BRIDGE_MAC, node), on_link(node, 9));
             let requests = || -> u64 {
-                let all = datapath::read::sent_requests(UPLINK, &pair.bpffs()).unwrap();
+                let all = read::sent_requests(UPLINK, &pair.bpffs()).unwrap();
                 all.iter().map(|sent| sent.requests).sum()
             };
             let is_counted = |mac| {

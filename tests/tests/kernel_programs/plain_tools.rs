@@ -128,7 +128,7 @@ fn tc_loads_the_object_by_section() {
 /// Mounts bpffs and returns (object path, mount point).
 fn object_and_bpffs(pair: &VethPair) -> (String, String) {
     let object = kernel::object(kernel::SHIPPED);
-    neighsteer::datapath::bpffs::ensure(&pair.bpffs()).unwrap();
+    neighsteer_datapath::bpffs::ensure(&pair.bpffs()).unwrap();
     (
         object.to_str().unwrap().to_owned(),
         pair.bpffs().to_str().unwrap().to_owned(),

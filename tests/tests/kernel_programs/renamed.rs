@@ -4,10 +4,15 @@
 //! The tests create their own veth pairs and identify each by its order of creation.
 //! They use the `VethPair` fixture only for its private namespaces and bpffs.
 
-use neighsteer::datapath::packet::PacketSocket;
 use std::{fs, path::Path, thread};
 
-use neighsteer::datapath::{self, AttachOptions, Attached, Hook, Mode, State, pins};
+use neighsteer_datapath::{
+    attach::{AttachOptions, Attached},
+    detach::detach,
+    hook::{Hook, Mode},
+    packet::PacketSocket,
+    read::State,
+};
 use neighsteer_tests::lab::wait_until;
 
 use crate::veth::*;
@@ -66,18 +71,18 @@ fn rotate_names(names: &[&str]) {
 fn options(bpffs: &Path, interface: &str, hook: Hook) -> AttachOptions {
     AttachOptions {
         interface: interface.to_owned(),
-        direction: datapath::Direction::Ingress,
+        direction: neighsteer_common::abi::Direction::Ingress,
         hook,
         policy: Some(POLICY),
         tag: None,
-        validate: neighsteer_common::Validate::default(),
+        validate: neighsteer_common::check::Validate::default(),
         bpffs: bpffs.to_owned(),
         clsact: false,
     }
 }
 
 fn attach(bpffs: &Path, interface: &str, hook: Hook) -> Attached {
-    datapath::attach(&options(bpffs, interface, hook))
+    neighsteer_datapath::attach::attach(&options(bpffs, interface, hook))
         .unwrap_or_else(|error| panic!("{interface}: {}", format_error_chain(&error)))
 }
 
@@ -100,7 +105,7 @@ fn send_frames(pair_index: usize, frame_count: usize) {
 /// Waits until an interface has counted exactly `expected` frames.
 fn wait_for_count(bpffs: &Path, interface: &str, expected: usize) {
     let probe = || {
-        let counters = datapath::counters(interface, bpffs).unwrap();
+        let counters = neighsteer_datapath::read::counters(interface, bpffs).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
         if packets == expected as u64 {
             Ok(())
@@ -161,7 +166,7 @@ fn pins_and_counters_follow_cyclic_renames() {
             }
             assert_eq!(entry_count(&fixture.version_dir()), names.len());
             for name in names {
-                assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
+                assert!(detach(name, &bpffs).unwrap(), "{name}");
             }
             assert!(fixture.is_clean());
             assert_nothing_attached(names);
@@ -182,7 +187,7 @@ fn detach_works_directly_after_cyclic_renames() {
         rotate_names(&NAMES);
         let mut remaining = NAMES.len();
         for name in NAMES {
-            assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
+            assert!(detach(name, &bpffs).unwrap(), "{name}");
             assert_nothing_attached(&[name]);
             remaining -= 1;
             assert_eq!(entry_count(&fixture.version_dir()), remaining);
@@ -209,14 +214,14 @@ fn rename_can_reuse_vacated_name() {
         // Before the renames, these interfaces had counted one and two frames respectively.
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "pz", 3);
-        let attachments = datapath::attachments(&bpffs).unwrap();
+        let attachments = neighsteer_datapath::read::attachments(&bpffs).unwrap();
         let states = attachments
             .iter()
             .map(|attachment| (attachment.interface.as_str(), attachment.state));
         let expected = [("p1", State::Attached), ("pz", State::Attached)];
         assert_eq!(states.collect::<Vec<_>>(), expected);
         for name in ["p1", "pz"] {
-            assert!(datapath::detach(name, &bpffs).unwrap());
+            assert!(detach(name, &bpffs).unwrap());
             assert_nothing_attached(&[name]);
         }
         assert!(fixture.is_clean());
@@ -236,13 +241,14 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
         rename("p0", "pz");
         ip(&["link", "add", "p0", "type", "veth", "peer", "name", "other"]);
         assert!(
-            !datapath::detach("p0", &bpffs).unwrap(),
+            !detach("p0", &bpffs).unwrap(),
             "the new p0 must have no program to detach"
         );
-        let attachments = datapath::attachments(&bpffs).unwrap();
+        let attachments = neighsteer_datapath::read::attachments(&bpffs).unwrap();
         assert_eq!(attachments[0].state, State::Stale);
         assert_eq!(attachments[0].renamed.as_deref(), Some("pz"));
-        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        let interfaces =
+            neighsteer_datapath::other_versions::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["pz"]);
         let attached = attach(&bpffs, "p0", *hook);
         assert!(!attached.replaced && !attached.counters_kept);
@@ -250,7 +256,7 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
         send_frame_on_pair(0);
         wait_for_count(&bpffs, "pz", 2);
         for name in ["p0", "pz"] {
-            assert!(datapath::detach(name, &bpffs).unwrap());
+            assert!(detach(name, &bpffs).unwrap());
         }
         assert!(fixture.is_clean());
         ip(&["link", "del", "p0"]);
@@ -286,15 +292,17 @@ fn pins_moved_aside_are_recovered_after_crash() {
         // `cleanup` detaches every listed interface, so the list must include pins that were moved
         // aside.
         move_to_temporary_name("p0");
-        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        let interfaces =
+            neighsteer_datapath::other_versions::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);
-        assert!(datapath::detach("p0", &bpffs).unwrap());
+        assert!(detach("p0", &bpffs).unwrap());
         assert_nothing_attached(&["p0"]);
         move_to_temporary_name("p1");
         delete_pairs(&NAMES[..2]);
-        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        let interfaces =
+            neighsteer_datapath::other_versions::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p1"]);
-        assert!(datapath::detach("p1", &bpffs).unwrap());
+        assert!(detach("p1", &bpffs).unwrap());
         assert!(fixture.is_clean());
     }
 }
@@ -313,16 +321,16 @@ fn unremovable_pin_only_fails_its_own_interface() {
     ip(&["link", "del", &peer_name(1)]);
     fs::create_dir(fixture.version_dir().join("p1/unmovable")).unwrap();
     rename("p0", "p1");
-    let error = datapath::attach(&options(&bpffs, "p1", Hook::Xdp)).unwrap_err();
+    let error = neighsteer_datapath::attach::attach(&options(&bpffs, "p1", Hook::Xdp)).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
     attach(&bpffs, "p.2", Hook::Xdp);
-    assert!(datapath::detach("p.2", &bpffs).unwrap());
-    let error = datapath::detach("p1", &bpffs).unwrap_err();
+    assert!(detach("p.2", &bpffs).unwrap());
+    let error = detach("p1", &bpffs).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
     assert_nothing_attached(&["p1"]);
     assert!(!fixture.version_dir().join("p0").exists());
     fs::remove_dir(fixture.version_dir().join("p1/unmovable")).unwrap();
-    datapath::detach("p1", &bpffs).unwrap();
+    detach("p1", &bpffs).unwrap();
     assert!(fixture.is_clean());
 }
 
@@ -365,7 +373,7 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         &bpffs,
     );
     for name in &interfaces {
-        assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
+        assert!(detach(name, &bpffs).unwrap(), "{name}");
     }
     assert!(fixture.is_clean());
 }

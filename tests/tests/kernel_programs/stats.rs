@@ -2,14 +2,12 @@
 
 use std::fs;
 
-use neighsteer::{
-    cli::{
-        args::policy::BpffsArgs,
-        commands::datapath::{StatsArgs, run_stats},
-        output::{Format, print::Output},
-    },
-    datapath::{self, AttachOptions, Hook},
+use neighsteer::cli::{
+    args::policy::BpffsArgs,
+    commands::datapath::{StatsArgs, run_stats},
+    output::{Format, print::Output},
 };
+use neighsteer_datapath::{attach::AttachOptions, hook::Hook};
 
 use crate::veth::*;
 
@@ -48,7 +46,7 @@ fn empty_pin_directory_is_skipped() {
 fn unreadable_counters_do_not_hide_other_interfaces() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    datapath::attach(&AttachOptions {
+    neighsteer_datapath::attach::attach(&AttachOptions {
         interface: OUTSIDE.to_owned(),
         ..pair.options(Hook::Tc)
     })

@@ -1,13 +1,23 @@
 //! Tests NDP validation on a real interface. Depending on the mode, invalid frames are ignored,
 //! counted, or dropped before they reach the network stack.
 
-use std::{io, os::fd::AsRawFd as _, os::fd::OwnedFd};
+use std::{
+    io,
+    os::fd::{AsRawFd as _, OwnedFd},
+};
 
-use neighsteer::datapath::packet::PacketSocket;
-use neighsteer::datapath::{self, Checks, Hook, Mode};
-use neighsteer_common::{Check, Validate};
-use neighsteer_tests::frames::{HOST_IP6, HOST_MAC, Ipv6, Mac, NODE_IP6, Ndp};
-use neighsteer_tests::vm;
+use neighsteer_common::check::{Check, Validate};
+use neighsteer_datapath::{
+    attach::attach,
+    detach::detach,
+    hook::{Hook, Mode},
+    packet::PacketSocket,
+    read::Checks,
+};
+use neighsteer_tests::{
+    frames::{HOST_IP6, HOST_MAC, Ipv6, Mac, NODE_IP6, Ndp},
+    vm,
+};
 use nix::{
     errno::Errno,
     net::if_::if_nametoindex,
@@ -79,7 +89,7 @@ fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
 }
 
 fn validation_counters(pair: &VethPair, interface: &str) -> Checks {
-    datapath::checks(interface, &pair.bpffs()).unwrap()
+    neighsteer_datapath::read::checks(interface, &pair.bpffs()).unwrap()
 }
 
 /// Receives the IPv6 packets that reach the network stack, which excludes those dropped by XDP or
@@ -151,7 +161,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
             (Validate::Count, true),
         ] {
             options.validate = validate;
-            let attached = datapath::attach(&options).unwrap();
+            let attached = attach(&options).unwrap();
             let is_generic = attached.mode == Mode::XdpGeneric;
             assert_eq!(is_generic, setup.interface == "lo", "{}", attached.mode);
             let case = format!("{} {validate}", attached.mode);
@@ -179,10 +189,10 @@ fn drop_mode_only_drops_invalid_advertisements() {
             assert_eq!(after.dropped - before.dropped, expected_drops, "{case}");
         }
         // Four rounds of two frames each. The dropped frame is counted too.
-        let counters = datapath::counters(setup.interface, &pair.bpffs()).unwrap();
+        let counters = neighsteer_datapath::read::counters(setup.interface, &pair.bpffs()).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
         assert_eq!(packets, 8, "{}", setup.hook);
-        datapath::detach(setup.interface, &pair.bpffs()).unwrap();
+        detach(setup.interface, &pair.bpffs()).unwrap();
     }
     assert!(pair.is_clean());
 }
@@ -193,7 +203,7 @@ fn counters_survive_validation_mode_change() {
     let mut options = pair.options(Hook::Tc);
     for (round, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {
         options.validate = validate;
-        let attached = datapath::attach(&options).unwrap();
+        let attached = attach(&options).unwrap();
         assert_eq!(attached.replaced, round > 1);
         let receiver = Receiver::open(UPLINK);
         let invalid_hop_limit = 1;

@@ -5,9 +5,13 @@
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
 use neighsteer_common::{
-    Bytes, Decision, Kind, NodeAddresses, OuterTag, Policy, Validate, Verdict,
     abi::{CheckCounts, CounterKey, Direction, Settings},
-    classify,
+    check::Validate,
+    classify::classify,
+    frame::{Bytes, OuterTag},
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind, Verdict},
 };
 use neighsteer_tests::{
     corpus,
@@ -73,7 +77,7 @@ const WITH_NODE_ADDRESSES: usize = 4;
 fn skip_if_unsupported() -> bool {
     match kernel::unsupported_reason() {
         Some(reason) => {
-            neighsteer_tests::skip(reason);
+            neighsteer_tests::skip::skip(reason);
             true
         }
         None => false,

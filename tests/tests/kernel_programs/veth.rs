@@ -1,7 +1,6 @@
 //! Test fixture that provides a veth pair and a private bpffs. Both live in network and mount
 //! namespaces that are destroyed when the test thread exits.
 
-use neighsteer::datapath::packet::PacketSocket;
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -12,9 +11,21 @@ use std::{
 };
 
 use aya::util::KernelVersion;
-pub use neighsteer::agent::format_error_chain;
-use neighsteer::datapath::{self, AttachOptions, Attached, Counter, Direction, Hook, Mode};
-use neighsteer_common::{Decision, Kind, NodeAddresses, Policy, Validate, abi};
+pub use neighsteer::agent::errors::format_error_chain;
+use neighsteer_common::{
+    abi,
+    abi::Direction,
+    check::Validate,
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind},
+};
+use neighsteer_datapath::{
+    attach::{AttachOptions, Attached},
+    hook::{Hook, Mode},
+    packet::PacketSocket,
+    read::Counter,
+};
 pub use neighsteer_tests::tools::{ip, run};
 use neighsteer_tests::{kernel, lab::wait_until, stream::with_background_task, vm};
 use nix::{
@@ -78,7 +89,7 @@ impl VethPair {
     /// Creates a veth pair. Returns `None` and skips the test if this machine cannot run it.
     pub fn new() -> Option<Self> {
         if let Some(reason) = kernel::unsupported_reason() {
-            neighsteer_tests::skip(reason);
+            neighsteer_tests::skip::skip(reason);
             return None;
         }
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
@@ -157,16 +168,16 @@ impl VethPair {
     }
 
     pub fn attach(&self, hook: Hook) -> Attached {
-        datapath::attach(&self.options(hook))
+        neighsteer_datapath::attach::attach(&self.options(hook))
             .unwrap_or_else(|error| panic!("{}", format_error_chain(&error)))
     }
 
     pub fn detach(&self) -> bool {
-        datapath::detach(UPLINK, &self.bpffs()).unwrap()
+        neighsteer_datapath::detach::detach(UPLINK, &self.bpffs()).unwrap()
     }
 
     pub fn counters(&self) -> Vec<Counter> {
-        datapath::counters(UPLINK, &self.bpffs()).unwrap()
+        neighsteer_datapath::read::counters(UPLINK, &self.bpffs()).unwrap()
     }
 
     /// Returns the packet count for one kind and decision.

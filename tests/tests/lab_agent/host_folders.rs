@@ -162,7 +162,7 @@ fn uninstall_pod_removes_all_steering_state() {
 
 #[test]
 fn lab_shell_can_attach_program_without_mounted_bpffs() {
-    use neighsteer::datapath::{DEFAULT_BPFFS, bpffs::is_bpffs};
+    use neighsteer_datapath::{bpffs::is_bpffs, pins::DEFAULT_BPFFS};
     use nix::{
         mount::{MntFlags, MsFlags, mount, umount2},
         sched::{CloneFlags, unshare},

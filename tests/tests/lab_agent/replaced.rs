@@ -3,8 +3,8 @@
 
 use std::{fs, net::Ipv4Addr, time::Duration};
 
-use neighsteer::datapath::pins::Pins;
 use neighsteer_common::abi;
+use neighsteer_datapath::pins::Pins;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
     lab::{BRIDGE, BRIDGE_MAC, FlowSet, Lab, NODE_IPV4},

@@ -3,7 +3,7 @@
 
 use std::{fs, net::Ipv4Addr, path::Path, process::Command};
 
-use neighsteer::datapath::packet::PacketSocket;
+use neighsteer_datapath::packet::PacketSocket;
 use neighsteer_tests::{
     frames::{Mac, Ndp, arp_reply},
     lab::binary,

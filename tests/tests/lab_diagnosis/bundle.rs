@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
     frames,

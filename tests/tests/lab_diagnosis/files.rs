@@ -3,8 +3,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
-use neighsteer::ovsdb::{
-    Datum, MonitorRequest, TableRequest, Uuid, file::DatabaseFile, wire::schema::layouts,
+use neighsteer_ovsdb::{
+    file::DatabaseFile,
+    value::{Datum, Uuid},
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        schema::layouts,
+    },
 };
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},

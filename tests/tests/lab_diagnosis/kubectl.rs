@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     apiserver::{Cluster, Permission},
     exit_code::{EXIT_FAULT, EXIT_OK},

@@ -1,10 +1,8 @@
 //! Tests that diagnostic commands pick up their settings from the running agent and report its
 //! state accurately, without false alarms on a healthy node.
 
-use neighsteer::{
-    openflow::Cookie,
-    plan::{COOKIE, FALLBACK_COOKIE, LEASE_COOKIE, OVERRIDE_COOKIE},
-};
+use neighsteer_openflow::ids::Cookie;
+use neighsteer_ovn::steering::plan::{COOKIE, FALLBACK_COOKIE, LEASE_COOKIE, OVERRIDE_COOKIE};
 use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network};
 
 use crate::rig::{PING_TIMEOUT, Rig, eventually};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use neighsteer::datapath::netlink::watch_neighbours;
+use neighsteer_datapath::netlink::watch_neighbours;
 use neighsteer_tests::{
     failovers::{Client, INTERFACE, Machine, on_link},
     healing::OTHER_MAC,

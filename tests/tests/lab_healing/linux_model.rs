@@ -8,8 +8,8 @@ use std::{
 };
 
 use neighsteer_ovn::{
+    base::time::Millis,
     fixtures::{LinuxEntry, LinuxFrame},
-    time::Millis,
 };
 use neighsteer_tests::{
     failovers::{Client, INTERFACE, Machine, on_link},

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::datapath::packet::PacketSocket;
+use neighsteer_datapath::packet::PacketSocket;
 use neighsteer_tests::{
     frames::Mac,
     lab::{EXTERNAL_INTERFACE, Network},

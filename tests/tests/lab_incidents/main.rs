@@ -27,7 +27,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{datapath::pins::Pins, ids::Mac};
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::pins::Pins;
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     frames::{arp_announcement, arp_reply},

@@ -7,11 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{
-    datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
-    ids::Mac,
-};
-use neighsteer_common::{Bytes, ParsedHeaders};
+use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, ids::Mac};
+use neighsteer_datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     frames::{arp_reply, neighbor_advertisement},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode},

@@ -1,7 +1,7 @@
 //! Tests that a flood of forged neighbours uses bounded memory and does not starve legitimate
 //! neighbours. Each test runs in its own process so that its memory usage can be measured.
 
-use neighsteer::mirror::{MirrorTo, Settings};
+use neighsteer_ovn::mirroring::mirror::{MirrorTo, Settings};
 use neighsteer_tests::{flood::flood, own_process};
 
 const FOLLOWERS: usize = 500;

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer::{
-    ids::Mac,
-    mirror::{BindingRow, GroupMembers, Member, MirrorSet},
-    ovsdb::Uuid,
-    time::{Millis, Now},
-    topology::{AgeThreshold, OnLink},
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
+    mirroring::mirror::{BindingRow, GroupMembers, Member, MirrorSet},
+    model::topology::{AgeThreshold, OnLink},
 };
+use neighsteer_ovsdb::value::Uuid;
 use neighsteer_tests::{lab::memory_bytes, own_process};
 
 const ROUTERS: u8 = 50;

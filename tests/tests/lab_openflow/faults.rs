@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use neighsteer::openflow::{Flow, Switch, SwitchError};
+use neighsteer_openflow::{error::SwitchError, flow::Flow, switch::Switch};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{UnixListener, UnixStream},

@@ -3,7 +3,13 @@
 
 use std::{io::Write as _, time::Instant};
 
-use neighsteer::openflow::{Action, Cookie, Flow, FlowChanges, Switch, SwitchError};
+use neighsteer_openflow::{
+    changes::FlowChanges,
+    error::SwitchError,
+    flow::{Action, Flow},
+    ids::Cookie,
+    switch::Switch,
+};
 
 use crate::{BRIDGE, Ovs, client};
 

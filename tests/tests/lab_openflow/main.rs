@@ -14,7 +14,7 @@ mod watches;
 
 use std::time::Duration;
 
-use neighsteer::openflow::{Switch, SwitchError};
+use neighsteer_openflow::{error::SwitchError, switch::Switch};
 use ovs::{BRIDGE, Ovs};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

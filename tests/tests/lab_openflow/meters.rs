@@ -1,6 +1,6 @@
 //! Tests the reader that polls meters on one connection.
 
-use neighsteer::openflow::MeterReader;
+use neighsteer_openflow::meter_reader::MeterReader;
 
 use crate::{BRIDGE, Ovs, client};
 

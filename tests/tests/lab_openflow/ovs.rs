@@ -2,10 +2,8 @@
 
 use std::path::Path;
 
-use neighsteer::{
-    ids::OfPort,
-    openflow::{Flow, PortDescription, parse_dump},
-};
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{description::PortDescription, flow::Flow, parse::parse_dump};
 use neighsteer_tests::dummy_switch::DummySwitch;
 
 pub const BRIDGE: &str = "br-ex";

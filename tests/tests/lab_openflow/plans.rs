@@ -3,14 +3,19 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use neighsteer::{
-    ids::{Mac, OfPort},
-    openflow::{
-        Flow, Port, Switch, SwitchError,
-        unixctl::{UnixCtl, UnixCtlError, UnixCtlSession},
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_openflow::{
+    error::SwitchError,
+    flow::Flow,
+    ids::Port,
+    switch::Switch,
+    unixctl::{UnixCtl, UnixCtlError, UnixCtlSession},
+};
+use neighsteer_ovn::{
+    model::topology::{
+        AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, host_endpoint::HostEndpoint,
     },
-    plan::{BridgePlan, COOKIE, Gates, Install, diff, plan, port_changes},
-    topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort},
+    steering::plan::{BridgePlan, COOKIE, Gates, Install, diff, plan, port_changes},
 };
 use neighsteer_tests::{
     dummy_switch::DummySwitch,
@@ -174,13 +179,13 @@ async fn foreign_flows_are_left_untouched() {
     let plan = steering_plan(None);
     apply_plan(&vswitch, &switch, &plan).await;
     let plan_without_steering =
-        neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
+        neighsteer_ovn::steering::plan::plan(&group(None), Gates::default(), Install::Overlay);
     assert_eq!(
         apply_plan(&vswitch, &switch, &plan_without_steering).await,
         PLANNED_FLOWS
     );
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
-    let flows = |dump: &[neighsteer::openflow::InstalledFlow]| {
+    let flows = |dump: &[neighsteer_openflow::flow::InstalledFlow]| {
         dump.iter()
             .map(|installed| installed.flow.to_string())
             .collect::<Vec<_>>()
@@ -193,7 +198,7 @@ async fn deletion_only_removes_flows_with_our_cookie() {
     let (_vswitch, switch) = start_bridge();
     let ours = steering_plan(None).flows.remove(0);
     let theirs = Flow {
-        cookie: neighsteer::openflow::Cookie(0xdef_f105),
+        cookie: neighsteer_openflow::ids::Cookie(0xdef_f105),
         ..ours.clone()
     };
     switch
@@ -239,7 +244,7 @@ async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
     // they take effect.
     let applied = async { while receiver_count().await != 3 {} };
     tokio::time::timeout(TIMEOUT, applied).await.unwrap();
-    let no_flood_ports = |ports: Vec<neighsteer::openflow::PortDescription>| {
+    let no_flood_ports = |ports: Vec<neighsteer_openflow::description::PortDescription>| {
         ports
             .into_iter()
             .filter(|port| port.no_flood)

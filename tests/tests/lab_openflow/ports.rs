@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use neighsteer::{
-    ids::OfPort,
-    openflow::{Switch, SwitchError},
-};
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{error::SwitchError, switch::Switch};
 use tokio::{
     io::{self, AsyncReadExt as _, AsyncWriteExt as _},
     net::{UnixListener, UnixStream},

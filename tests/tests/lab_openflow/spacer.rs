@@ -2,10 +2,8 @@
 
 use std::fs;
 
-use neighsteer::{
-    openflow::{Flow, unixctl::UnixCtl},
-    plan::{COOKIE, idle_timeout, lease_and_spacer, steering_lease_flow},
-};
+use neighsteer_openflow::{flow::Flow, unixctl::UnixCtl};
+use neighsteer_ovn::steering::plan::{COOKIE, idle_timeout, lease_and_spacer, steering_lease_flow};
 use neighsteer_tests::lab::wait_until;
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client};

@@ -4,13 +4,15 @@
 
 use std::sync::Arc;
 
-use neighsteer::{
-    audit::Fields,
-    openflow::unixctl::{UnixCtl, UnixCtlSession},
-    plan::{self, Gates, Install},
-    topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort},
+use neighsteer_common::{classify::classify, frame::Bytes, policy::Policy, verdict::Decision};
+use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlSession};
+use neighsteer_ovn::{
+    diagnosis::audit::Fields,
+    model::topology::{
+        AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, host_endpoint::HostEndpoint,
+    },
+    steering::plan::{self, Gates, Install},
 };
-use neighsteer_common::{Bytes, Decision, Policy, classify};
 use neighsteer_tests::{
     corpus,
     dummy_switch::DummySwitch,
@@ -37,7 +39,7 @@ const GENERATED_FRAMES: usize = 5_000;
 fn port(name: &str, number: i64) -> IngressPort {
     IngressPort {
         name: name.into(),
-        ofport: neighsteer::ids::OfPort::from_column(Some(number)).unwrap(),
+        ofport: neighsteer_common::ids::OfPort::from_column(Some(number)).unwrap(),
     }
 }
 

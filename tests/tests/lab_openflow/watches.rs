@@ -3,12 +3,14 @@
 
 use std::{io::Write as _, time::Instant};
 
-use neighsteer::{
-    ids::OfPort,
-    openflow::{
-        Flow, FlowEvent, FlowWatch, Match, PortEvent, PortWatch, Protocol, SwitchError,
-        unixctl::UnixCtl,
-    },
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    error::SwitchError,
+    event::{FlowEvent, PortEvent},
+    flow::Flow,
+    matching::{Match, Protocol},
+    unixctl::UnixCtl,
+    watch::{FlowWatch, PortWatch},
 };
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};

@@ -1,7 +1,7 @@
 //! Tests reconnecting to a clustered database, where the server keeps a history of recent
 //! transactions.
 
-use neighsteer::ovsdb::Operation;
+use neighsteer_ovsdb::wire::operation::Operation;
 use neighsteer_tests::database::DatabaseServer;
 
 use crate::peer::{Peer, southbound_options};

@@ -1,6 +1,12 @@
 //! Tests changing the monitor condition, which filters the rows that the server sends to a client.
 
-use neighsteer::ovsdb::{Clause, MonitorCondition, MonitorRequest, Options};
+use neighsteer_ovsdb::{
+    options::Options,
+    wire::{
+        condition::Clause,
+        monitor::{MonitorCondition, MonitorRequest},
+    },
+};
 use neighsteer_tests::database::DatabaseServer;
 
 use crate::peer::{Peer, mac_binding_request, southbound_options};

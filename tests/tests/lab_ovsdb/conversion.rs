@@ -2,7 +2,11 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use neighsteer::ovsdb::{MonitorRequest, Options, SessionError, TableRequest};
+use neighsteer_ovsdb::{
+    error::SessionError,
+    options::Options,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 use tempfile::TempDir;
 
@@ -123,7 +127,7 @@ async fn missing_column_is_reported_until_restored() {
             .any(|error| matches!(**error, SessionError::Schema(_)))
     })
     .await;
-    let text = neighsteer::agent::format_error_chain(&**peer.errors.last().unwrap());
+    let text = neighsteer::agent::errors::format_error_chain(&**peer.errors.last().unwrap());
     assert!(text.contains("neighsteer_added"), "{text}");
     convert(
         &server,

@@ -6,7 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use neighsteer::ovsdb::{ErrorKind, Operation, TransactError};
+use neighsteer_ovsdb::{
+    error::TransactError,
+    wire::{operation::Operation, outcome::ErrorKind},
+};
 use neighsteer_tests::database::DatabaseServer;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tempfile::TempDir;

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-use neighsteer::ovsdb::{MonitorRequest, Options, Remote, SessionError, Snapshot, UnfitServer};
+use neighsteer_ovsdb::{
+    error::{SessionError, UnfitServer},
+    options::Options,
+    remote::Remote,
+    snapshot::Snapshot,
+    wire::monitor::MonitorRequest,
+};
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
 use crate::{

@@ -2,9 +2,15 @@
 
 use std::time::Duration;
 
-use neighsteer::ovsdb::{
-    Backoff, ConnectError, MonitorCondition, MonitorRequest, Operation, Options, Remote,
-    SessionError, TableRequest, TransactError,
+use neighsteer_common::backoff::Backoff;
+use neighsteer_ovsdb::{
+    error::{SessionError, TransactError},
+    options::Options,
+    remote::{ConnectError, Remote},
+    wire::{
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+        operation::Operation,
+    },
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

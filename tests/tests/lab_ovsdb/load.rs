@@ -1,6 +1,6 @@
 //! Tests that the client handles large snapshots, and that it coalesces updates for slow consumers.
 
-use neighsteer::ovsdb::Operation;
+use neighsteer_ovsdb::wire::operation::Operation;
 use neighsteer_tests::database::DatabaseServer;
 
 use crate::peer::{Peer, new_binding_insert, southbound_options};

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use neighsteer::ovsdb::{Lock, LockState, Operation, Options, TransactError};
+use neighsteer_ovsdb::{
+    error::TransactError, lock::Lock, lock_state::LockState, options::Options,
+    wire::operation::Operation,
+};
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 

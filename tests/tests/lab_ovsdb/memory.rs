@@ -3,9 +3,9 @@
 
 use std::{fmt::Write as _, fs};
 
-use neighsteer::ovsdb::{
-    Uuid,
+use neighsteer_ovsdb::{
     cache::Cache,
+    value::Uuid,
     wire::{
         monitor::{MonitorRequest, TableRequest},
         schema,

@@ -3,7 +3,7 @@
 
 use std::{io::ErrorKind, time::Duration};
 
-use neighsteer::ovsdb::{Options, SessionError};
+use neighsteer_ovsdb::{error::SessionError, options::Options};
 use neighsteer_tests::{cable::Cable, database::DatabaseServer};
 
 use crate::{

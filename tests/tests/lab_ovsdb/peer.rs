@@ -10,9 +10,18 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ovsdb::{
-    Change, Client, Event, Monitor, MonitorRequest, Operation, OperationResult, Options, Row,
-    SessionError, TableRequest, Uuid,
+use neighsteer_ovsdb::{
+    cache::Change,
+    client::{Client, Monitor},
+    error::SessionError,
+    options::Options,
+    pending::Event,
+    value::{Row, Uuid},
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        operation::Operation,
+        outcome::OperationResult,
+    },
 };
 use neighsteer_tests::database::DatabaseServer;
 use tokio::{task::JoinHandle, time::timeout};

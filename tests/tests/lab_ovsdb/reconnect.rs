@@ -4,7 +4,11 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use neighsteer::ovsdb::{Operation, Options, SessionError, TransactError};
+use neighsteer_ovsdb::{
+    error::{SessionError, TransactError},
+    options::Options,
+    wire::operation::Operation,
+};
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 

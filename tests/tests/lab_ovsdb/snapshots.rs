@@ -2,8 +2,11 @@
 
 use std::{error::Error, time::Duration};
 
-use neighsteer::ovsdb::{
-    MonitorRequest, Remote, SessionError, Snapshot, SnapshotError, TableRequest,
+use neighsteer_ovsdb::{
+    error::SessionError,
+    remote::Remote,
+    snapshot::{Snapshot, SnapshotError},
+    wire::monitor::{MonitorRequest, TableRequest},
 };
 use neighsteer_tests::database::DatabaseServer;
 

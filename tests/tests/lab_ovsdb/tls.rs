@@ -3,8 +3,12 @@
 
 use std::{fs, process::Command};
 
-use neighsteer::ovsdb::{
-    ConnectError, Operation, Options, Remote, SessionError, TlsError, TlsFiles,
+use neighsteer_ovsdb::{
+    error::SessionError,
+    options::Options,
+    remote::{ConnectError, Remote},
+    tls::{TlsError, TlsFiles},
+    wire::operation::Operation,
 };
 use neighsteer_tests::{
     certificates::{Authority, Key, Validity},
@@ -66,7 +70,7 @@ async fn first_error(options: Options) -> (TlsError, String) {
     let _aborted = (&mut peer.driver).await;
     let error = peer.errors.remove(0);
     drop(peer);
-    let message = neighsteer::agent::format_error_chain(&*error);
+    let message = neighsteer::agent::errors::format_error_chain(&*error);
     match std::sync::Arc::try_unwrap(error) {
         Ok(SessionError::Connect(ConnectError::Tls { source, .. }) | SessionError::Tls(source)) => {
             (*source, message)

@@ -1,8 +1,16 @@
 //! Tests OVSDB transactions against a real server, covering results, ordering and error reporting.
 
-use neighsteer::ovsdb::{
-    Clause, ErrorKind, Event, Function, MonitorCondition, Mutator, Operation, OperationResult,
-    Options, Outcome, TransactError, Uuid,
+use neighsteer_ovsdb::{
+    error::TransactError,
+    options::Options,
+    pending::Event,
+    value::Uuid,
+    wire::{
+        condition::{Clause, Function},
+        monitor::MonitorCondition,
+        operation::{Mutator, Operation},
+        outcome::{ErrorKind, OperationResult, Outcome},
+    },
 };
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;

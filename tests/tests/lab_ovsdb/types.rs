@@ -3,8 +3,14 @@
 
 use std::{collections::BTreeMap, fs};
 
-use neighsteer::ovsdb::{
-    Datum, MonitorRequest, Operation, Options, Row, Snapshot, TableRequest, Uuid,
+use neighsteer_ovsdb::{
+    options::Options,
+    snapshot::Snapshot,
+    value::{Datum, Row, Uuid},
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        operation::Operation,
+    },
 };
 use neighsteer_tests::database::DatabaseServer;
 
@@ -54,7 +60,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
 }
 
 /// Picks a random value from a small pool that includes the type's default.
-fn random_atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Atom {
+fn random_atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer_ovsdb::value::Atom {
     let number = random.i64(-2..3);
     match kind {
         "integer" => number.into(),

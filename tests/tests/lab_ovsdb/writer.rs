@@ -6,7 +6,12 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ovsdb::{Client, Options, Row, Snapshot, Uuid};
+use neighsteer_ovsdb::{
+    client::Client,
+    options::Options,
+    snapshot::Snapshot,
+    value::{Row, Uuid},
+};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::peer::{DEADLINE, Peer, new_binding_insert};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{Arp, BROADCAST, arp_announcement, broadcast_arp_request},
     lab::{Lab, Network, OvnVersion, wait_until},

@@ -10,7 +10,9 @@ use std::{
     ops::Range,
 };
 
-use neighsteer::{agent::api::socket::Command, ids::Mac, redirect::COOKIE};
+use neighsteer::agent::api::socket::Command;
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::steering::redirect::COOKIE;
 use neighsteer_tests::{
     lab::{
         BOND_MEMBERS, BRIDGE, BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,

@@ -11,7 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{ids::Mac, plan::METERS};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::steering::plan::METERS;
 use neighsteer_tests::{
     control_plane,
     frames::{Arp, BROADCAST, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement},

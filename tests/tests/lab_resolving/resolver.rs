@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, arp_reply, hex, neighbor_solicitation},
     lab::{

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::arp_announcement,
     lab::{GATEWAY_IPV4, Lab, Network, OvnVersion},

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::openflow::{Cookie, Switch};
+use neighsteer_openflow::{ids::Cookie, switch::Switch};
 use neighsteer_tests::lab::wait_until;
 
 use crate::{

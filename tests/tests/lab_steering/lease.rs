@@ -6,7 +6,7 @@
 
 use std::{thread, time::Duration};
 
-use neighsteer::plan::FALLBACK_COOKIE;
+use neighsteer_ovn::steering::plan::FALLBACK_COOKIE;
 use neighsteer_tests::{
     busy,
     lab::{BRIDGE, Daemon, Lab, Release, wait_until},

@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::{ids::Mac, plan::MAX_SERVICE_ADDRESSES};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::steering::plan::MAX_SERVICE_ADDRESSES;
 use neighsteer_tests::{
     frames::{
         Arp, arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use neighsteer::{
-    openflow::Switch,
-    ovsdb::{Remote, Snapshot},
-    plan::{Gates, Install, diff, plan, port_changes},
-    rows::{Database, Rows, Table, monitored},
-    topology::{BridgeGroup, Incumbents, Topology, build},
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{
+    model::{
+        rows::{
+            Rows,
+            monitored::{Database, Table, monitored},
+        },
+        topology::{BridgeGroup, Incumbents, Topology, build},
+    },
+    steering::plan::{Gates, Install, diff, plan, port_changes},
 };
+use neighsteer_ovsdb::{remote::Remote, snapshot::Snapshot};
 use neighsteer_tests::{
     frames::broadcast_arp_request,
     lab::{

@@ -4,10 +4,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use neighsteer::{
-    nodes::Inventory,
-    ovsdb::Backoff,
-    sources::{self, ApiTimeouts, NodeFeed, SourceConfig, SourceStatus},
+use neighsteer_common::backoff::Backoff;
+use neighsteer_ovn::model::nodes::Inventory;
+use neighsteer_sources::{
+    SourceConfig,
+    feed::{NodeFeed, SourceStatus},
+    kubernetes::ApiTimeouts,
 };
 use neighsteer_tests::apiserver::{ApiServer, NODES, UPLINK_STATES};
 use serde_json::{Value, json};
@@ -41,7 +43,7 @@ pub fn start_feed_with(server: &ApiServer, timeouts: ApiTimeouts) -> NodeFeed {
         kubeconfig: Some(server.kubeconfig()),
         context: None,
     };
-    sources::start_with_timeouts(config, timeouts).unwrap()
+    neighsteer_sources::start_with_timeouts(config, timeouts).unwrap()
 }
 
 /// Builds a realistic Node object, including fields that the agent ignores.

@@ -1,6 +1,6 @@
 //! Tests that the reporter publishes Kubernetes Events for the node to the API server.
 
-use neighsteer::sources::{self, NodeEvent, SourceConfig};
+use neighsteer_sources::{SourceConfig, kubernetes::NodeEvent};
 use neighsteer_tests::apiserver::ApiServer;
 use tokio::time::{sleep, timeout};
 
@@ -13,7 +13,7 @@ async fn reported_event_references_the_node() {
         kubeconfig: Some(server.kubeconfig()),
         context: None,
     };
-    let reporter = sources::reporter(&config).unwrap().unwrap();
+    let reporter = neighsteer_sources::reporter(&config).unwrap().unwrap();
     reporter.report(NodeEvent {
         node: "worker1".to_owned(),
         reason: "AddressDisputed".to_owned(),
@@ -30,5 +30,9 @@ async fn reported_event_references_the_node() {
     assert_eq!(events[0]["involvedObject"]["name"], "worker1", "{events:?}");
     assert_eq!(events[0]["reason"], "AddressDisputed");
     let file_source = SourceConfig::Files("/nowhere".into());
-    assert!(sources::reporter(&file_source).unwrap().is_none());
+    assert!(
+        neighsteer_sources::reporter(&file_source)
+            .unwrap()
+            .is_none()
+    );
 }

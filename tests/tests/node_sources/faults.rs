@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::ApiTimeouts;
+use neighsteer_sources::kubernetes::ApiTimeouts;
 use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, Verb};
 
 use crate::common::{

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::{ApiTimeouts, SourceEnded};
+use neighsteer_sources::{feed::SourceEnded, kubernetes::ApiTimeouts};
 use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, UPLINK_STATES, Verb};
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::sources::{self, ApiTimeouts, NodeFeed, SourceConfig};
+use neighsteer_sources::{SourceConfig, feed::NodeFeed, kubernetes::ApiTimeouts};
 use neighsteer_tests::{
     apiserver::{ApiServer, NODES},
     lab::memory_bytes,
@@ -153,7 +153,7 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         kubeconfig: Some(kubeconfig),
         context: None,
     };
-    let mut feed = sources::start_with_timeouts(config, ApiTimeouts::default()).unwrap();
+    let mut feed = neighsteer_sources::start_with_timeouts(config, ApiTimeouts::default()).unwrap();
     wait_for_revision(&mut feed, 0).await;
 
     let after_list = own_memory("RssAnon").saturating_sub(before);

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::sources::ApiTimeouts;
+use neighsteer_sources::kubernetes::ApiTimeouts;
 use neighsteer_tests::apiserver::{Fault, NODES, Verb};
 use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;

@@ -44,7 +44,7 @@ fn template_chart(chart: &str, values: &str, flags: &[&str]) -> Option<Output> {
     ]);
     match helm.args(flags).arg("--values").arg(file.path()).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            neighsteer_tests::skip(
+            neighsteer_tests::skip::skip(
                 "helm is not in PATH; `cargo xtask test` fetches it with micromamba",
             );
             None

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames,
     lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, wait_until},

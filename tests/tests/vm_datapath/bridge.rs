@@ -4,20 +4,32 @@
 //! The source is the gateway router that receives steered ARP and NDP frames, and the followers are
 //! the other gateway routers. OVN does not run here: each router is just a patch port.
 
-use neighsteer::datapath::packet::PacketSocket;
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
-use neighsteer::{
-    datapath::{self, AttachOptions, Attached, Counter, Direction, Hook},
+use neighsteer_common::{
+    abi::Direction,
+    check::Validate,
     ids::OfPort,
-    openflow::{
-        Switch,
-        unixctl::{UnixCtl, UnixCtlSession},
-    },
-    plan::{self, COOKIE, Gates, Install},
-    topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort},
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind},
 };
-use neighsteer_common::{Decision, Kind, NodeAddresses, Policy, Validate};
+use neighsteer_datapath::{
+    attach::{AttachOptions, Attached},
+    hook::Hook,
+    packet::PacketSocket,
+    read::{Counter, State},
+};
+use neighsteer_openflow::{
+    switch::Switch,
+    unixctl::{UnixCtl, UnixCtlSession},
+};
+use neighsteer_ovn::{
+    model::topology::{
+        AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, host_endpoint::HostEndpoint,
+    },
+    steering::plan::{self, COOKIE, Gates, Install},
+};
 pub use neighsteer_tests::tools::{ip, run};
 use neighsteer_tests::{
     frames::{Mac, NODE_IP, NODE_IP6},
@@ -395,7 +407,7 @@ impl KernelBridge {
 
     /// Attaches the program to the uplink.
     pub fn attach(&self, hook: Hook) -> Attached {
-        datapath::attach(&self.attach_options(hook)).unwrap()
+        neighsteer_datapath::attach::attach(&self.attach_options(hook)).unwrap()
     }
 
     /// Returns the default attach options, for tests that modify them.
@@ -417,14 +429,14 @@ impl KernelBridge {
     }
 
     /// Reads the program's attachment state.
-    pub fn attachment_state(&self) -> Option<datapath::State> {
-        let attachments = datapath::attachments(&self.bpffs()).unwrap();
+    pub fn attachment_state(&self) -> Option<State> {
+        let attachments = neighsteer_datapath::read::attachments(&self.bpffs()).unwrap();
         attachments.first().map(|attachment| attachment.state)
     }
 
     /// Returns the program's packet and byte counts.
     pub fn counters(&self) -> BTreeMap<(Kind, Decision), Traffic> {
-        let counters = datapath::counters(UPLINK, &self.bpffs()).unwrap();
+        let counters = neighsteer_datapath::read::counters(UPLINK, &self.bpffs()).unwrap();
         let mut sums: BTreeMap<_, Traffic> = BTreeMap::new();
         for Counter {
             kind,

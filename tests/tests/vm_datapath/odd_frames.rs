@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer::datapath::Hook;
-use neighsteer_common::{Decision, Kind};
+use neighsteer_common::verdict::{Decision, Kind};
+use neighsteer_datapath::hook::Hook;
 use neighsteer_tests::{
     corpus::{self, Entry},
     frames::{

@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use neighsteer::datapath::{Hook, Mode, State};
-use neighsteer_common::{Decision, Kind};
+use neighsteer_common::verdict::{Decision, Kind};
+use neighsteer_datapath::{
+    hook::{Hook, Mode},
+    read::State,
+};
 use neighsteer_tests::{
     frames::{BRIDGE_MAC, HOST_IP, HOST_MAC, NODE_IP, arp_reply},
     lab::wait_until,

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer::datapath::Hook;
-use neighsteer_common::Decision;
+use neighsteer_common::verdict::Decision;
+use neighsteer_datapath::hook::Hook;
 use neighsteer_tests::frames::{
     Arp, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, Ndp, arp_announcement,
 };

@@ -1,7 +1,7 @@
 //! Tests that `--tag` sets a packet mark which other programs' flows can match on in the kernel
 //! datapath.
 
-use neighsteer::datapath::{self, AttachOptions, Hook};
+use neighsteer_datapath::{attach::AttachOptions, hook::Hook};
 
 use crate::{
     bridge::*,
@@ -24,7 +24,7 @@ async fn packets_are_marked_with_decision_only_when_tag_is_set() {
 
     for tag in [None, Some(TAG)] {
         let options = bridge.attach_options(Hook::Tc);
-        datapath::attach(&AttachOptions { tag, ..options }).unwrap();
+        neighsteer_datapath::attach::attach(&AttachOptions { tag, ..options }).unwrap();
         for (decision, frame) in unicast_frames() {
             let before = bridge.marked_frames().await;
             bridge.inject(&vec![frame; FRAMES]).await;

@@ -1,11 +1,10 @@
 //! Tests steering and counting when the VLAN tag is in packet metadata rather than in the frame, as
 //! happens with NIC VLAN offload.
 
-use neighsteer::datapath::packet::PacketSocket;
 use std::collections::BTreeMap;
 
-use neighsteer::datapath::Hook;
-use neighsteer_common::Decision;
+use neighsteer_common::verdict::Decision;
+use neighsteer_datapath::{hook::Hook, packet::PacketSocket};
 use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP, HOST_MAC, NODE_IP, arp_reply};
 
 use crate::bridge::*;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer::datapath::{self, AttachOptions, Hook};
-use neighsteer_common::{Decision, Validate};
+use neighsteer_common::{check::Validate, verdict::Decision};
+use neighsteer_datapath::{attach::AttachOptions, hook::Hook};
 use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, Ndp};
 
 use crate::bridge::*;
@@ -44,7 +44,7 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
             (Validate::Off, INVALID_HOP_LIMIT, true),
         ] {
             let options = bridge.attach_options(hook);
-            datapath::attach(&AttachOptions {
+            neighsteer_datapath::attach::attach(&AttachOptions {
                 validate,
                 ..options
             })

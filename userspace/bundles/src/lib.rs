@@ -7,31 +7,19 @@
 //!
 //! This crate is internal to `neighsteer` and `kubectl neighsteer`, and its API is not stable.
 
-mod checksum;
+pub mod checksum;
 mod end_marker;
-mod error;
-mod format;
-mod input;
-mod integrity;
-mod limits;
+pub mod error;
+pub mod format;
+pub mod input;
+pub mod integrity;
+pub mod limits;
 mod place;
-mod plain_files;
-mod read;
+pub mod plain_files;
+pub mod read;
 mod row_file;
-mod search;
+pub mod search;
 mod streams;
 #[cfg(test)]
 mod tests;
 mod walk;
-
-pub use self::{
-    checksum::Checksums,
-    error::Error,
-    format::{FORMAT, MANIFEST},
-    input::Input,
-    integrity::{DAMAGE_ADVICE, Damage, Integrity, NO_CHECKSUMS},
-    limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
-    plain_files::PlainFiles,
-    read::Files,
-    search::{BundleInfo, Search},
-};

@@ -35,7 +35,7 @@ const MAX_NODE_NAME_CHARS: usize = 253;
 pub struct BundleInfo {
     /// The path that the user can pass to select this bundle.
     pub path: PathBuf,
-    /// The bundle's format, which may be newer than [`FORMAT`](crate::FORMAT).
+    /// The bundle's format, which may be newer than [`FORMAT`](crate::format::FORMAT).
     pub format: u64,
     /// The name of the node that was recorded.
     pub node: String,

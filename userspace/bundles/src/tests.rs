@@ -12,8 +12,14 @@ use flate2::{
 use rawzip::{CompressionMethod, ZipArchiveWriter};
 use tar::{EntryType, Header};
 
-use super::*;
-use crate::limits::{MAX_ENTRIES, MAX_LAYERS, MAX_PACKED_BYTES};
+use crate::{
+    error::Error,
+    format::MANIFEST,
+    input::Input,
+    limits::{MAX_ENTRIES, MAX_LAYERS, MAX_PACKED_BYTES, MAX_UNPACKED_BYTES},
+    read::Files,
+    search::{BundleInfo, Search},
+};
 
 type Entries<'a> = &'a [(&'a str, &'a [u8])];
 

@@ -7,8 +7,12 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::resubmits::{Limit, RESUBMIT_LIMIT};
-use crate::{List, Text, TruncatedList, need::Need};
+use crate::{
+    lists::{List, TruncatedList},
+    need::Need,
+    resubmits::Limit,
+    text::Text,
+};
 
 /// Audit results for one bridge.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Count, Text};
+use crate::{lists::Count, text::Text};
 
 /// Result of comparing the followers' `MAC_Binding` rows against the source on one bridge.
 #[derive(Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Text;
+use crate::text::Text;
 
 /// The result of checking one prerequisite.
 #[derive(Clone, Debug, Serialize, Deserialize)]

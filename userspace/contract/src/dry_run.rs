@@ -7,7 +7,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Count, List, Text, TruncatedList, status::MirrorMode};
+use crate::{
+    lists::{Count, List, TruncatedList},
+    status::MirrorMode,
+    text::Text,
+};
 
 /// The changes an agent would make.
 #[derive(Debug, Serialize, Deserialize)]

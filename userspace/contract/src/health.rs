@@ -4,7 +4,7 @@ use std::{fmt, ops::Deref};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Text, TruncatedList};
+use crate::{lists::TruncatedList, text::Text};
 
 /// Ends the summary if only incidents make a node not OK, and `status --wait` succeeds.
 pub const WAIT_IGNORES_INCIDENTS: &str = "; --wait does not count its open incidents";

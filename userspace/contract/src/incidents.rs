@@ -3,9 +3,13 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
 
-use crate::{List, Mac, Text, TruncatedList};
+use crate::{
+    lists::{List, TruncatedList},
+    text::Text,
+};
 
 /// All incidents reported by one node.
 #[derive(Debug, Default, Serialize, Deserialize)]

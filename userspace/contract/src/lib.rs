@@ -19,20 +19,13 @@ pub mod doctor;
 pub mod dry_run;
 pub mod health;
 pub mod incidents;
-mod lists;
+pub mod lists;
 pub mod manifest;
 pub mod need;
 pub mod neighbors;
 pub mod pause;
-mod resubmits;
+pub mod resubmits;
 pub mod status;
-mod text;
+pub mod text;
 pub mod why;
 pub mod words;
-
-pub use neighsteer_common::ids::Mac;
-
-pub use self::{
-    lists::{Count, List, TruncatedList},
-    text::Text,
-};

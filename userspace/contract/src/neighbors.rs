@@ -7,9 +7,13 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
 
-use crate::{List, Mac, Text, TruncatedList, text::known_variant};
+use crate::{
+    lists::{List, TruncatedList},
+    text::{Text, known_variant},
+};
 
 /// An address on the external network, along with the hosts that claim it and the MACs this node
 /// resolves it to.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Text;
+use crate::text::Text;
 
 /// The agent's pause state and its progress in applying it.
 #[derive(Debug, Serialize, Deserialize)]

@@ -9,7 +9,11 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Count, List, Text, TruncatedList, incidents::Incident};
+use crate::{
+    incidents::Incident,
+    lists::{Count, List, TruncatedList},
+    text::Text,
+};
 
 /// An agent's status, as seen by off-node clients.
 #[derive(Debug, Serialize, Deserialize)]

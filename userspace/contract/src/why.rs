@@ -5,7 +5,10 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{List, Text, text::known_variant};
+use crate::{
+    lists::List,
+    text::{Text, known_variant},
+};
 
 /// Results of checking the path from a network to an address.
 #[derive(Debug, Serialize, Deserialize)]

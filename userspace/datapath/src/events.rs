@@ -4,8 +4,9 @@ use std::path::Path;
 
 use aya::maps::RingBuf;
 use neighsteer_common::{
-    OuterTag, Verdict,
     abi::{self, Direction},
+    frame::OuterTag,
+    verdict::Verdict,
 };
 
 use super::{error::DatapathError, read};
@@ -86,7 +87,7 @@ pub fn events(interface: &str, bpffs: &Path) -> Result<Vec<Event>, DatapathError
 
 #[cfg(test)]
 mod tests {
-    use neighsteer_common::{Decision, Kind, Notes};
+    use neighsteer_common::verdict::{Decision, Kind, Notes};
 
     use super::*;
 

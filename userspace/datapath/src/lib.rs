@@ -38,41 +38,26 @@
 #![forbid(unsafe_code)]
 
 pub mod attach;
-mod attempts;
+pub mod attempts;
 pub mod bpffs;
-mod detach;
+pub mod detach;
 pub mod error;
-mod events;
-mod hook;
+pub mod events;
+pub mod hook;
 mod links;
 pub mod load;
 #[cfg(feature = "log")]
 pub mod log;
 mod lru;
-mod mac_changes;
+pub mod mac_changes;
 pub mod neighbor_socket;
 pub mod netlink;
-mod other_versions;
+pub mod other_versions;
 mod owners;
 pub mod packet;
 pub mod paths;
 pub mod pins;
 pub mod read;
-mod refusal;
-mod renamed;
-mod requirements;
-
-pub use attach::{AttachOptions, Attached, Warning, attach};
-pub use attempts::{Destination, destinations};
-pub use detach::detach;
-pub use error::DatapathError;
-pub use events::{Event, events};
-pub use hook::{Hook, Mode};
-pub use mac_changes::{MacChange, MacChangeMaps, MacChanges};
-pub use neighsteer_common::abi::Direction;
-pub use pins::DEFAULT_BPFFS;
-pub use read::{
-    Attachment, CheckCounter, Checks, Counter, Sender, State, attachments, checks, counters,
-    senders,
-};
-pub use renamed::rename;
+pub mod refusal;
+pub mod renamed;
+pub mod requirements;

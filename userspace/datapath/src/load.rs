@@ -16,8 +16,10 @@ use aya::{
     sys::{BpfHelper, is_helper_supported},
 };
 use neighsteer_common::{
-    NodeAddresses, Policy, Validate,
     abi::{self, Direction, Settings},
+    check::Validate,
+    node_addresses::NodeAddresses,
+    policy::Policy,
     reachability::{FLOW_SEED, JIFFY_NS, LONGEST_JIFFY_NS, PATH_REPORTS, PATHS, PROBED},
 };
 use nix::{
@@ -25,12 +27,12 @@ use nix::{
     time::{ClockId, clock_getres},
 };
 
-pub use super::refusal::{kernel_release, kernel_version};
-pub use super::requirements::check_preconditions;
 use super::{
     error::{DatapathError, MapShape, cannot, errno_of},
     hook::Hook,
     lru, refusal,
+    refusal::kernel_release,
+    requirements::check_preconditions,
 };
 
 /// The eBPF object file that is embedded in this binary.

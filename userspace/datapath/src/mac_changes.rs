@@ -12,14 +12,10 @@ use std::{
 };
 
 use aya::maps::{Array, HashMap, Map, MapData, MapInfo, RingBuf};
-use neighsteer_common::{Bytes, ParsedHeaders, abi, reachability};
+use neighsteer_common::{abi, classify::ParsedHeaders, frame::Bytes, reachability};
 use nix::time::{ClockId, clock_gettime};
 
-use crate::{
-    DatapathError, Event, load,
-    pins::{self, Pins},
-    read,
-};
+use crate::{error::DatapathError, events::Event, load, pins::Pins, read};
 
 /// The maps shared between bond members. The eBPF programs of earlier releases may lack some or
 /// all of them.
@@ -195,7 +191,7 @@ pub(crate) fn reusable_maps(
             && MacChangeMaps::for_interface(other, bpffs)
                 .is_some_and(|other_maps| other_maps.ring == maps.ring)
     };
-    let interfaces = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
+    let interfaces = crate::other_versions::interfaces_of_every_version(bpffs).unwrap_or_default();
 
     let names: &[_] = if first_member != interface {
         // Later members share all of the first member's maps.

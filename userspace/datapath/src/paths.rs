@@ -18,7 +18,11 @@ use neighsteer_common::{
     reachability::{self as abi, PathKey, PathSet, PathSlot, Report, Scope, SentFrames, Subnet},
 };
 
-use crate::{DatapathError, error::cannot, events::take, read};
+use crate::{
+    error::{DatapathError, cannot},
+    events::take,
+    read,
+};
 
 /// The flags argument of a plain BPF map lookup or update.
 const NO_FLAGS: u64 = 0;

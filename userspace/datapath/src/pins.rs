@@ -10,7 +10,6 @@ use aya::programs::TcAttachType;
 use neighsteer_common::abi;
 
 use super::error::{DatapathError, cannot};
-pub use super::other_versions::{interfaces_of_every_version, other_version};
 
 /// Where bpffs is mounted by convention.
 pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";

@@ -13,12 +13,13 @@ use aya::{
     programs::{TcAttachType, links::LinkType},
 };
 use neighsteer_common::{
-    Check, Decision, Kind,
     abi::{
         self, CheckCounts, CheckKey, CounterKey, CounterValue, Direction, NeighbourCounts,
         NeighbourKey, RequestCounts, RequestKey,
     },
+    check::Check,
     ids::Mac,
+    verdict::{Decision, Kind},
 };
 use nix::{
     net::if_::if_nametoindex,

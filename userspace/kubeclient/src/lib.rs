@@ -3,15 +3,15 @@
 //!
 //! This crate is internal to the agent and `kubectl neighsteer`, and its API is not stable.
 
-mod config;
+pub mod config;
 mod connect;
 mod credential_plugin;
-mod error;
-mod parse;
+pub mod error;
+pub mod parse;
 mod proxy;
-mod redact;
-mod tls;
-mod warning;
+pub mod redact;
+pub mod tls;
+pub mod warning;
 
 use std::sync::Arc;
 
@@ -26,19 +26,13 @@ use kube::{
 };
 use tower::{BoxError, ServiceBuilder};
 
-pub use self::{
-    config::{config, merge},
-    error::Error,
-    parse::parse,
-    redact::{describe, redacted},
-    tls::{TlsRefusal, Verifier},
-    warning::Warn,
-};
 use self::{
     connect::{Connector, PROXY_BYPASSED_WARNING},
     credential_plugin::CredentialPlugin,
+    error::Error,
     proxy::Proxy,
     tls::Tls,
+    warning::Warn,
 };
 
 /// Creates an API client that does not retry requests. Requires a tokio runtime, and blocks while

@@ -4,7 +4,8 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use jiff::SignedDuration;
-use neighsteer_contract::{Mac, neighbors::AddressOrMac};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::AddressOrMac;
 
 const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 

@@ -5,8 +5,9 @@
 //! same information as JSON.
 
 use neighsteer_contract::{
-    Text, TruncatedList,
+    lists::TruncatedList,
     status::{Problem, Status},
+    text::Text,
     why::Step,
 };
 

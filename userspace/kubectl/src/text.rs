@@ -4,7 +4,7 @@ use std::fmt;
 
 use neighsteer_contract::words::first_names;
 pub(crate) use neighsteer_contract::{
-    Text,
+    text::Text,
     words::{count, names as short_list},
 };
 

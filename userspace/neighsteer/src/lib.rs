@@ -9,18 +9,3 @@
 pub mod agent;
 pub mod cli;
 mod one_line;
-
-pub use neighsteer_common::{ids, plain_file};
-use neighsteer_contract::words;
-pub use neighsteer_datapath as datapath;
-pub use neighsteer_openflow as openflow;
-use neighsteer_ovn::diagnosis;
-pub use neighsteer_ovn::{
-    audit, frames, gateway, mirror, nodes, plan, redirect, representor, rows, scans, stand_down,
-    statics, time, topology, writer,
-};
-pub use neighsteer_ovsdb as ovsdb;
-pub use neighsteer_sources as sources;
-
-#[cfg(test)]
-use neighsteer_ovn::fixtures;

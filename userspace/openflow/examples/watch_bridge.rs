@@ -4,7 +4,7 @@
 //! cargo run -p neighsteer-openflow --example watch_bridge -- /var/run/openvswitch br0
 //! ```
 
-use neighsteer_openflow::Switch;
+use neighsteer_openflow::switch::Switch;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

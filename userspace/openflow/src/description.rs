@@ -1,6 +1,6 @@
 //! Port descriptions and meter statistics reported by a bridge.
 
-use crate::OfPort;
+use neighsteer_common::ids::OfPort;
 
 /// An OpenFlow port description.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,10 +2,9 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use crate::{
-    OfPort,
-    wire::{Version, WireError},
-};
+use neighsteer_common::ids::OfPort;
+
+use crate::wire::{Version, WireError};
 
 /// An error returned by an operation on a bridge.
 #[derive(Debug, thiserror::Error)]

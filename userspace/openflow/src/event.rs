@@ -1,6 +1,6 @@
 //! Events that a bridge sends asynchronously: flow updates, port status changes and packet-ins.
 
-use crate::{Flow, Port, PortDescription};
+use crate::{description::PortDescription, flow::Flow, ids::Port};
 
 /// An update from a flow monitor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum PortEvent {
     Modified(PortDescription),
 }
 
-/// A packet-in from an [`Action::Controller`](crate::Action::Controller).
+/// A packet-in from an [`Action::Controller`](crate::flow::Action::Controller).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameCopy {
     /// The frame's ingress port.

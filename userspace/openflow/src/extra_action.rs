@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::{Action, Cookie};
+use crate::{flow::Action, ids::Cookie};
 
 /// The bit of `vlan_vid` that is set if the frame has a tag.
 const TAG_PRESENT: u16 = 0x1000;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::OfPort;
+use neighsteer_common::ids::OfPort;
 
 /// An opaque number that marks a flow's owner. It is not part of the flow's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]

@@ -9,7 +9,11 @@
 
 use std::collections::HashMap;
 
-use crate::{Cookie, Flow, InstalledFlow, Match, Protocol};
+use crate::{
+    flow::{Flow, InstalledFlow},
+    ids::Cookie,
+    matching::{Match, Protocol},
+};
 
 /// The bit of `vlan_tci` that is set if the frame has a tag.
 const TAG_PRESENT: u16 = 0x1000;

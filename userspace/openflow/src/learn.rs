@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Cookie;
+use crate::ids::Cookie;
 
 /// A `learn` action (ovs-actions(7)) for an ARP request or NS. The learnt flow outputs the reply to
 /// the request's ingress port.

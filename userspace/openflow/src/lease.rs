@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::{Action, Cookie, Match, learn::LearnArguments};
+use crate::{flow::Action, ids::Cookie, learn::LearnArguments, matching::Match};
 
 /// The packet mark set by a lease: `neig` in ASCII. We can't use a register, because older releases
 /// would be unable to delete flows that match on it after a rollback.

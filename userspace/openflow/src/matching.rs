@@ -6,8 +6,9 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use super::Port;
-use crate::Mac;
+use neighsteer_common::ids::Mac;
+
+use crate::ids::Port;
 
 /// The protocol that a match requires, named by its shorthand in ovs-fields(7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -1,8 +1,10 @@
 //! Polls the statistics of meters on a connection that stays open.
 
 use crate::{
-    Meter, Switch, SwitchError,
+    description::Meter,
+    error::SwitchError,
     session::Session,
+    switch::Switch,
     wire::{Message, Request, Version},
 };
 

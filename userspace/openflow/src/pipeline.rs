@@ -4,11 +4,12 @@
 //! The agent uses it for the shared lookup: flows that let every gateway router on a bridge use one
 //! router's MAC bindings.
 
-pub use crate::pipeline_flow::{Field, Fields, PipelineAction, PipelineEvent, PipelineFlow};
 use crate::{
-    Cookie, Switch, SwitchError,
-    pipeline_flow::CONTROLLER_ID,
+    error::SwitchError,
+    ids::Cookie,
+    pipeline_flow::{CONTROLLER_ID, Fields, PipelineEvent, PipelineFlow},
     session::Session,
+    switch::Switch,
     wire::{Events, Request, Version},
 };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Cookie;
+use crate::ids::Cookie;
 
 /// Controller ID for packet-ins from the integration bridge.
 pub(crate) const CONTROLLER_ID: u16 = 0x6e76;
@@ -38,10 +38,10 @@ pub enum PipelineAction {
         /// The meter that rate-limits the packet-ins. The original packet is unaffected.
         meter: u32,
     },
-    /// Skips all remaining actions; see [`ExtraAction::Exit`](crate::ExtraAction::Exit).
+    /// Skips all remaining actions; see [`ExtraAction::Exit`](crate::extra_action::ExtraAction::Exit).
     Exit,
     /// Deletes the flows with this table and cookie once no flow has this action; see
-    /// [`ExtraAction::OwnsFlows`](crate::ExtraAction::OwnsFlows).
+    /// [`ExtraAction::OwnsFlows`](crate::extra_action::ExtraAction::OwnsFlows).
     OwnsFlows(u8, Cookie),
 }
 

@@ -2,10 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use neighsteer_common::ids::Mac;
+
 use crate::{
-    Cookie, FlowEvent, Mac, Rewrite, RewriteFlow, Switch, SwitchError,
+    error::SwitchError,
+    event::FlowEvent,
+    ids::Cookie,
     lasting::Tci,
+    rewrite_flow::{Rewrite, RewriteFlow},
     session::Session,
+    switch::Switch,
     wire::{Message, Request, Version},
 };
 

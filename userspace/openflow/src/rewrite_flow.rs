@@ -6,7 +6,9 @@
 
 use std::net::IpAddr;
 
-use crate::{Mac, Match};
+use neighsteer_common::ids::Mac;
+
+use crate::matching::Match;
 
 /// The action of a [`RewriteFlow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,10 +10,18 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
+
 use crate::{
-    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, MeterReader, OfPort,
-    PACKET_IN_RATE, PortDescription, SwitchError,
+    changes::FlowChanges,
+    description::{Meter, PortDescription},
+    error::SwitchError,
+    flow::{Action, Flow, InstalledFlow},
+    ids::Cookie,
     lasting::{self, HardTimeout, Tci, Timeouts},
+    matching::Match,
+    meter_reader::MeterReader,
+    packet_in_rate::PACKET_IN_RATE,
     session::{Rejection, Session},
     wire::{Message, Request, Version},
 };

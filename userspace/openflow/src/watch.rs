@@ -2,10 +2,16 @@
 
 use std::collections::VecDeque;
 
+use neighsteer_common::ids::OfPort;
+
 use crate::{
-    Flow, FlowEvent, FrameCopy, Match, OfPort, PortDescription, PortEvent, Switch, SwitchError,
+    description::PortDescription,
+    error::SwitchError,
+    event::{FlowEvent, FrameCopy, PortEvent},
+    flow::Flow,
+    matching::Match,
     session::{Rejection, Session},
-    switch,
+    switch::{self, Switch},
     wire::{Events, Message, Request, Version},
 };
 
@@ -101,7 +107,7 @@ impl Switch {
         Ok((ports, watch))
     }
 
-    /// Subscribes to packet-ins sent by [`Action::Controller`](crate::Action::Controller) with the
+    /// Subscribes to packet-ins sent by [`Action::Controller`](crate::flow::Action::Controller) with the
     /// given ID. Open vSwitch queues about a hundred unread packet-ins and drops the rest.
     ///
     /// # Errors

@@ -16,28 +16,13 @@
 //! | `base` | [`time`], [`lenient`] |
 #![forbid(unsafe_code)]
 
-mod base;
+pub mod base;
 pub mod diagnosis;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 pub mod healing;
-mod mirroring;
-mod model;
+pub mod mirroring;
+pub mod model;
 pub mod neighbours;
-mod resolving;
-mod steering;
-
-pub use self::{
-    base::{lenient, time},
-    diagnosis::audit,
-    mirroring::{mirror, statics, writer},
-    model::{frames, gateway, nodes, representor, rows, topology},
-    resolving::scans,
-    steering::{plan, redirect, stand_down},
-};
-pub use self::{
-    diagnosis::node_checks, mirroring::shared_lookup, model::constants, resolving::resolver,
-};
-use neighsteer_common::ids;
-use neighsteer_openflow as openflow;
-use neighsteer_ovsdb as ovsdb;
+pub mod resolving;
+pub mod steering;

@@ -5,7 +5,13 @@
 //!     unix:/var/run/openvswitch/db.sock Open_vSwitch Interface name ofport
 //! ```
 
-use neighsteer_ovsdb::{Client, Event, MonitorRequest, Options, Remote, TableRequest};
+use neighsteer_ovsdb::{
+    client::Client,
+    options::Options,
+    pending::Event,
+    remote::Remote,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -154,7 +154,7 @@ impl Client {
     /// [`SessionError::RemotesChanged`]. The cached rows stay until a new server responds, as after
     /// any lost connection.
     ///
-    /// [`SessionError::RemotesChanged`]: super::SessionError::RemotesChanged
+    /// [`SessionError::RemotesChanged`]: crate::error::SessionError::RemotesChanged
     pub fn set_remotes(&self, remotes: Vec<Remote>) {
         self.shared.set_remotes(remotes);
     }
@@ -168,7 +168,7 @@ impl Client {
     /// Changes which rows of a table are monitored. The condition persists across reconnects.
     /// Returns a generation number immediately, without waiting for the server.
     ///
-    /// The condition (or a later one) has taken effect once a [`super::Batch`] arrives whose
+    /// The condition (or a later one) has taken effect once a [`crate::pending::Batch`] arrives whose
     /// `conditions` is at least that number. Changing the condition always produces such a batch,
     /// even if it is empty. Setting the same condition again does not.
     ///

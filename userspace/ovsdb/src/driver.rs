@@ -17,7 +17,7 @@ use super::{
     session::{Session, Transaction},
 };
 
-/// The task that owns a [`super::Client`]'s connection: it reconnects, sends transactions and
+/// The task that owns a [`crate::client::Client`]'s connection: it reconnects, sends transactions and
 /// receives row updates.
 #[must_use = "nothing happens until it runs"]
 #[derive(Debug)]

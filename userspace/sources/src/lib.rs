@@ -5,21 +5,17 @@
 //! favour of the previous inventory.
 #![forbid(unsafe_code)]
 
-mod error;
-mod feed;
+pub mod error;
+pub mod feed;
 mod files;
-mod kubernetes;
+pub mod kubernetes;
 
 use std::path::PathBuf;
 
-pub use error::SourceError;
-use feed::spawn_feed;
-pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
+use error::SourceError;
+use feed::{NodeFeed, spawn_feed};
 use files::ManifestSource;
-use kubernetes::access::ClientFactory;
-pub use kubernetes::{ApiTimeouts, EgressIpReader, NodeEvent, Reporter};
-use neighsteer_common::plain_file;
-use neighsteer_ovn::nodes;
+use kubernetes::{ApiTimeouts, Reporter, access::ClientFactory};
 
 /// The source of Node and `UplinkState` objects.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow};
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
+use neighsteer_datapath::{bpffs, pins::DEFAULT_BPFFS};
 use neighsteer_tests::{
     lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, memory_bytes, wait_until},
     southbound::now,

@@ -18,11 +18,20 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer::{
-    agent::db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
-    ovsdb::{
-        Change, Clause, Client, Event, Function, MonitorRequest, Operation, OperationResult,
-        Options, Remote, TableRequest, TransactError, Uuid,
+use neighsteer_ovn::mirroring::mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING};
+use neighsteer_ovsdb::{
+    cache::Change,
+    client::Client,
+    error::TransactError,
+    options::Options,
+    pending::Event,
+    remote::Remote,
+    value::Uuid,
+    wire::{
+        condition::{Clause, Function},
+        monitor::{MonitorRequest, TableRequest},
+        operation::Operation,
+        outcome::OperationResult,
     },
 };
 use neighsteer_tests::{

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use neighsteer::plan::COOKIE;
+use neighsteer_ovn::steering::plan::COOKIE;
 use serde_json::Value;
 
 use super::{docs, false_alarm};

@@ -4,7 +4,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::{Result, bail, ensure};
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use serde_json::{Value, json};
 
 use super::context::{StepContext, check_first_pings};

@@ -6,7 +6,7 @@
 use std::{net::Ipv4Addr, sync::mpsc, thread};
 
 use anyhow::{Result, anyhow, ensure};
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
 use super::{

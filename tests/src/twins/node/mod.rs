@@ -9,34 +9,41 @@ mod host;
 mod rows;
 mod wires;
 
-use std::net::IpAddr;
-use std::thread;
-use std::time::{Duration, Instant};
-use std::{fmt, mem};
+use std::{
+    fmt, mem,
+    net::IpAddr,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use super::history::{
-    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, History, LINUX_HOST,
-    LabSize, Networks, Owner, Step,
+use super::{
+    history::{
+        Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, FrameKind, HOST_NETWORK, History,
+        LINUX_HOST, LabSize, Networks, Owner, Step,
+    },
+    hosts::Hosts,
+    linux_host::LinuxHost,
+    load::Threads,
+    meter::Bucket,
+    packets::AddressPlan,
+    pods::{Pace, Pods},
+    record::{Observation, Record},
+    text::value_name,
+    wire::{Noise, State, Wire},
 };
-use super::hosts::Hosts;
-use super::linux_host::LinuxHost;
-use super::load::Threads;
-use super::meter::Bucket;
-use super::packets::AddressPlan;
-use super::pods::{Pace, Pods};
-use super::record::{Observation, Record};
-use super::text::value_name;
-use super::wire::{Noise, State, Wire};
-use crate::lab::{
-    AgentProcess, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release, check_interrupted,
-    wait_until,
+use crate::{
+    lab::{
+        AgentProcess, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
+        check_interrupted, wait_until,
+    },
+    redirects,
+    rig::LockHolder,
+    vm,
 };
-use crate::rig::LockHolder;
-use crate::{redirects, vm};
 
 /// Timeout for the agent to start or exit, with headroom for a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -250,7 +257,7 @@ impl Node {
         // Each section of the output starts with the meter ID. Band 0 counts the drops.
         let is_ovn_meter = |meter: &&str| {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
-            id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
+            id.is_some_and(|id| !neighsteer_ovn::mirroring::shared_lookup::is_meter(id))
         };
         let drops = text
             .split("meter:")

@@ -16,11 +16,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{
-    datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
-    gateway::{FrameKind, ReceivedFrame},
-    ids::Mac,
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
+use neighsteer_ovn::model::gateway::{FrameKind, ReceivedFrame};
 use neighsteer_tests::{
     lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until},
     stream::with_background_task,

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
+use neighsteer_datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_meter_refill,
     exit_code::{EXIT_ERROR, EXIT_FAULT},

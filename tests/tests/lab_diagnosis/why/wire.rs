@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     chart::Pod,
     exit_code::{EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},

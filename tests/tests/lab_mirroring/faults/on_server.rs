@@ -7,11 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::ovsdb::{
-    Client, MonitorRequest, Operation, OperationResult, Remote, Row, SessionError, Snapshot,
-    TableRequest, Uuid,
+use neighsteer_ovsdb::{
+    client::Client,
+    error::SessionError,
+    remote::Remote,
+    snapshot::Snapshot,
+    value::{Row, Uuid},
+    wire::{
+        monitor::{MonitorRequest, TableRequest},
+        operation::Operation,
+        outcome::OperationResult,
+    },
 };
-use neighsteer_tests::{cluster::Cluster, database::DatabaseServer, schema::Schema};
+use neighsteer_tests::{cluster::Cluster, database::DatabaseServer, lab::schema::Schema};
 use tokio::{sync::oneshot, task::JoinHandle, time::timeout_at};
 
 /// How long to wait for the database to reach the expected state.

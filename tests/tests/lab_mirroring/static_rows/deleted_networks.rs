@@ -1,7 +1,7 @@
 //! Tests that static bindings are cleaned up when a UDN is removed or recreated. On OVN 23.03, a
 //! binding left behind for a deleted port stalls northd.
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
 use nix::sys::signal::Signal;
 

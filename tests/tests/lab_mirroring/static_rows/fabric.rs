@@ -6,7 +6,7 @@ use std::{
     process::Stdio,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, FlowSet, Lab, Network, node_manifest};
 
 use super::support::{Nodes, Peers};

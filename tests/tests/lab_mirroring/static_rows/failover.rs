@@ -7,10 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{
-    audit::{Message, NeighbourMessage},
-    ids::Mac,
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::model::frames::{Message, NeighbourMessage};
 use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network};
 use serde_json::Value;
 

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::EXIT_FAULT,
     lab::{AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding},

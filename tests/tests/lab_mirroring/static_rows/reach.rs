@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion};
 
 use super::support::{Nodes, Peers, ZERO_ROW_LIMIT, with_addresses};

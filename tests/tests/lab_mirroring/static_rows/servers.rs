@@ -1,6 +1,6 @@
 //! Tests that node changes are not lost when the northbound server crashes or restarts.
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{Daemon, Lab, Network};
 
 use super::support::{Nodes, Peers};

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, BRIDGE, Manifests, PeerNode, StaticBinding};
 use serde_json::{Value, json};
 

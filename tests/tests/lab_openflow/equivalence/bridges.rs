@@ -6,14 +6,17 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer::{
-    ids::OfPort,
-    openflow::{
-        Cookie, Switch,
-        unixctl::{UnixCtl, UnixCtlSession},
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    ids::Cookie,
+    switch::Switch,
+    unixctl::{UnixCtl, UnixCtlSession},
+};
+use neighsteer_ovn::{
+    model::topology::{
+        AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, host_endpoint::HostEndpoint,
     },
-    plan::{self, BridgePlan, Gates, Install},
-    topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort},
+    steering::plan::{self, BridgePlan, Gates, Install},
 };
 use neighsteer_tests::{
     dummy_switch::DummySwitch,
@@ -362,7 +365,7 @@ impl Lab {
             .unwrap();
     }
 
-    pub async fn fdb(&mut self, bridge: &Bridge) -> Vec<neighsteer::openflow::unixctl::FdbEntry> {
+    pub async fn fdb(&mut self, bridge: &Bridge) -> Vec<neighsteer_openflow::unixctl::FdbEntry> {
         self.session.fdb_show(bridge.name()).await.unwrap()
     }
 }

@@ -4,8 +4,9 @@
 //! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
 //! routers on its bridge are followers.
 
-use neighsteer::ids::OfPort;
-use neighsteer_common::{Bytes, Decision, Policy, classify};
+use neighsteer_common::{
+    classify::classify, frame::Bytes, ids::OfPort, policy::Policy, verdict::Decision,
+};
 use neighsteer_tests::{
     frames::BRIDGE_MAC,
     generate::{self, Case},

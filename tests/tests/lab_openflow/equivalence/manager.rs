@@ -1,7 +1,8 @@
 //! Reproduces the ovnkube-node flows that affect ARP and NDP. They are written independently of our
 //! planner, and list explicit outputs before `NORMAL`, as the releases on deployed nodes do.
 
-use neighsteer::{ids::OfPort, topology::BridgeGroup};
+use neighsteer_common::ids::OfPort;
+use neighsteer_ovn::model::topology::BridgeGroup;
 
 const COOKIE: &str = "cookie=0xdeff105";
 

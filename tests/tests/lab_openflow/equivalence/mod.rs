@@ -13,13 +13,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::{ids::OfPort, openflow::Port};
+use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_bridges};
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::ids::Port;
 use neighsteer_tests::frames::{
     Arp, BRIDGE_MAC, BROADCAST, EthernetFrame, HOST_IP, HOST_IP6, HOST_MAC, Mac, NODE_IP, NODE_IP6,
     Ndp, Tag, ethernet::multicast_mac, ndp,
 };
-
-use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_bridges};
 
 /// How long to wait for the switch to process a frame.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -108,7 +108,7 @@ fn lookup_meter_count(rig: &Rig) -> usize {
     meters
         .split("meter=")
         .filter_map(|meter| meter.split(' ').next()?.parse().ok())
-        .filter(|id| neighsteer_ovn::shared_lookup::is_meter(*id))
+        .filter(|id| neighsteer_ovn::mirroring::shared_lookup::is_meter(*id))
         .count()
 }
 

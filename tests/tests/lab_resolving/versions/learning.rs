@@ -1,9 +1,11 @@
 //! Tests which frames make OVN itself learn a binding.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-use std::time::Duration;
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{
         Arp, arp_reply, broadcast_arp_request, neighbor_advertisement, neighbor_solicitation,

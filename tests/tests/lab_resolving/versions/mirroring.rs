@@ -4,10 +4,12 @@
 //! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
 //! routers on its bridge are followers.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::time::Duration;
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, unsolicited_advertisement},
     lab::{Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Network, OvnVersion},

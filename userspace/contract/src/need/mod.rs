@@ -17,8 +17,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    List, Text,
+    lists::List,
     resubmits::{Limit, RESUBMIT_LIMIT},
+    text::Text,
 };
 
 const MAX_RESUBMITS: usize = RESUBMIT_LIMIT as usize;

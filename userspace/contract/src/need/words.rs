@@ -6,7 +6,7 @@
 //! the number of resubmits that ovs-vswitchd allows for each frame.
 
 use super::{Answer, Cost, Limit, Load, MAX_RESUBMITS, Meter, Step};
-use crate::{List, words::count};
+use crate::{lists::List, words::count};
 
 /// Whether `cost` grows with the number of routers. Only then is the spare capacity known.
 const fn grows_with_routers(cost: Cost) -> bool {

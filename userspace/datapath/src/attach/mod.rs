@@ -21,11 +21,12 @@ mod tc;
 mod warning;
 mod xdp;
 
-pub use crate::hook::{Hook, Mode};
 use attempt::PendingAttachment;
 use earlier::EarlierAttachment;
 pub use options::AttachOptions;
 pub use warning::Warning;
+
+use crate::hook::{Hook, Mode};
 
 /// The result of a successful [`attach`].
 #[derive(Clone, Debug, Serialize)]
@@ -59,7 +60,7 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
 }
 
 /// Attaches the embedded program to a member of an Open vSwitch bond, so that all members report
-/// through one [`MacChanges`](crate::MacChanges).
+/// through one [`MacChanges`](crate::mac_changes::MacChanges).
 ///
 /// `bond` lists all members, and is empty for a standalone interface. The other members use the
 /// first member's maps, so attach them after it, and again whenever it is re-attached.
@@ -98,7 +99,7 @@ fn load_and_attach(
         interface: interface.clone(),
     };
     let interface_index = if_nametoindex(interface.as_str()).map_err(no_interface)?;
-    load::check_preconditions()?;
+    crate::requirements::check_preconditions()?;
     bpffs::ensure(&options.bpffs)?;
     renamed::move_pins_to_current_names(&options.bpffs, interface)?;
 

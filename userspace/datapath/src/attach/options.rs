@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use neighsteer_common::{Policy, Validate, abi::Direction};
+use neighsteer_common::{abi::Direction, check::Validate, policy::Policy};
 
 use crate::hook::Hook;
 
@@ -24,7 +24,7 @@ pub struct AttachOptions {
     pub tag: Option<u32>,
     /// How to handle invalid frames.
     pub validate: Validate,
-    /// The bpffs mount point, usually [`crate::DEFAULT_BPFFS`]. Mounted if necessary.
+    /// The bpffs mount point, usually [`crate::pins::DEFAULT_BPFFS`]. Mounted if necessary.
     pub bpffs: PathBuf,
     /// Whether to use clsact even if the kernel has TCX.
     pub clsact: bool,

@@ -4,7 +4,7 @@
 //! See RFC 3549 and the kernel's `Documentation/userspace-api/netlink` for the wire format.
 
 mod ethtool;
-pub(crate) mod filter;
+pub mod filter;
 mod link;
 mod message;
 mod neighbour;
@@ -17,12 +17,9 @@ mod socket;
 mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
-pub use filter::{has_shared_block, is_in_clsact};
 pub(crate) use link::xdp;
-pub use link::{Link, LinkTable};
-pub use link::{carrier, vlans};
-pub use neighbour::neighbours;
-pub use neighbour::{all_neighbours, replace_neighbour};
+pub use link::{Link, LinkTable, carrier, vlans};
+pub use neighbour::{all_neighbours, neighbours, replace_neighbour};
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
 pub use route::{KernelRoute, route_to};
 pub use watch::{LinkWatch, LinkWatchEnded};

@@ -19,7 +19,7 @@ use kube::{
     },
 };
 use neighsteer_common::plain_file::text;
-use neighsteer_kubeclient::{Error as ClientError, redacted};
+use neighsteer_kubeclient::{error::Error as ClientError, redact::redacted};
 use secrecy::ExposeSecret as _;
 
 use crate::args::ClusterAccess;
@@ -73,7 +73,7 @@ pub(crate) fn read(access: &ClusterAccess) -> Result<Kubeconfig, KubeconfigError
         .iter()
         .map(|path| read_file(path))
         .filter(|file| !file.as_ref().is_err_and(is_file_missing));
-    neighsteer_kubeclient::merge(files.collect::<Result<Vec<_>, _>>()?)
+    neighsteer_kubeclient::config::merge(files.collect::<Result<Vec<_>, _>>()?)
 }
 
 fn is_file_missing(error: &KubeconfigError) -> bool {
@@ -93,7 +93,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
             )));
         }
         let text = text::decode(&bytes).map_err(io::Error::other)?;
-        neighsteer_kubeclient::parse(&text, path, warn_once)
+        neighsteer_kubeclient::parse::parse(&text, path, warn_once)
             .map_err(|error| io::Error::other(describe(&error)))
     };
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
@@ -173,7 +173,7 @@ fn config(access: &ClusterAccess) -> Result<Config, ClientError> {
         }],
         ..Kubeconfig::default()
     };
-    neighsteer_kubeclient::config(effective_config, warn_once)
+    neighsteer_kubeclient::config::config(effective_config, warn_once)
 }
 
 fn apply_flags(access: &ClusterAccess, cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -275,7 +275,7 @@ fn describe(error: &ClientError) -> String {
         KubeconfigError::LoadClusterOfContext(name) => format!("it has no cluster {name}"),
         KubeconfigError::ReadConfig(error, path) => format!("{}: {error}", path.display()),
         KubeconfigError::FindPath => "none was found, or it is empty: set KUBECONFIG".to_owned(),
-        _ => neighsteer_kubeclient::describe(error),
+        _ => neighsteer_kubeclient::redact::describe(error),
     }
 }
 

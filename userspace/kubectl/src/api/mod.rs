@@ -12,7 +12,7 @@ use std::{error::Error as _, time::Duration};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use kube::{Client, client::Body};
-use neighsteer_kubeclient::{TlsRefusal, redacted};
+use neighsteer_kubeclient::{redact::redacted, tls::TlsRefusal};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Implements `check` for a live cluster by running `doctor`, `audit` and an agent dry run on each
 //! node.
 
-use neighsteer_contract::{List, audit::Audit, doctor::Check, dry_run::DryRun};
+use neighsteer_contract::{audit::Audit, doctor::Check, dry_run::DryRun, lists::List};
 
 use crate::{
     api::Error,

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
-use neighsteer_bundles::{Error, Input, PlainFiles};
+use neighsteer_bundles::{error::Error, input::Input, plain_files::PlainFiles};
 
 use crate::{
     args::{Args, Format},

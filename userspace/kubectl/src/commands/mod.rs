@@ -13,7 +13,7 @@ mod why;
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::bail;
-use neighsteer_contract::{List, audit::Audit, bindings::Bindings, incidents::Incidents};
+use neighsteer_contract::{audit::Audit, bindings::Bindings, incidents::Incidents, lists::List};
 
 use crate::{
     api::Api,

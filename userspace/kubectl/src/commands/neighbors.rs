@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use neighsteer_contract::{
-    List,
+    lists::List,
     neighbors::{AddressOrMac, Neighbor},
 };
 

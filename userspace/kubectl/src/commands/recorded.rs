@@ -11,12 +11,12 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use neighsteer_bundles::{BundleInfo, FORMAT, Input};
+use neighsteer_bundles::{format::FORMAT, input::Input, search::BundleInfo};
 use neighsteer_contract::{
-    List,
     audit::Audit,
     bindings::Bindings,
     incidents::Incidents,
+    lists::List,
     neighbors::{AddressOrMac, Neighbor},
     why as contract,
 };

@@ -11,11 +11,16 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use neighsteer_bundles::{
-    FORMAT, Integrity, MANIFEST, MAX_ENTRIES, MAX_UNPACKED_BYTES, NO_CHECKSUMS,
+    format::{FORMAT, MANIFEST},
+    integrity::{Integrity, NO_CHECKSUMS},
+    limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
 };
 use neighsteer_contract::{manifest::Manifest, need::Need};
-use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
-use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
+use neighsteer_ovn::{diagnosis::node_checks::Meters, model::constants::SYSTEM_ID_KEY};
+use neighsteer_ovsdb::{
+    snapshot::Snapshot,
+    value::{Datum, Uuid},
+};
 use serde::Deserialize;
 
 use super::{Node, Source, names::Interner, northbound, southbound, text};

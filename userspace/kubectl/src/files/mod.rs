@@ -23,8 +23,8 @@ use std::{
 
 use anyhow::ensure;
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use neighsteer_bundles::{DAMAGE_ADVICE, Error};
-use neighsteer_ovn::{node_checks::Meters, rows::Database};
+use neighsteer_bundles::{error::Error, integrity::DAMAGE_ADVICE};
+use neighsteer_ovn::{diagnosis::node_checks::Meters, model::rows::monitored::Database};
 use neighsteer_ovsdb::file::{Contents, DatabaseFile, FileError, is_database};
 
 pub(crate) use self::node::{Node, Source};

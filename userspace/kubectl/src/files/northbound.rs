@@ -9,12 +9,19 @@ use std::{
 
 use neighsteer_contract::need::Setup;
 use neighsteer_ovn::{
-    gateway::network_name,
-    node_checks::Meters,
-    rows::{Rows, Table},
-    topology::{Prefix, external_ports},
+    diagnosis::node_checks::Meters,
+    model::{
+        gateway::network_name,
+        prefix::Prefix,
+        rows::{Rows, monitored::Table},
+        topology::external_ports,
+    },
 };
-use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
+use neighsteer_ovsdb::{
+    snapshot::Snapshot,
+    value::Row,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
 
 use super::names::Interner;
 

@@ -75,7 +75,7 @@ pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
     let command = path.file_name()?.to_str()?.strip_prefix("ovs-ofctl_")?;
     let (_, bridge) = command.split_once("dump-flows_")?;
     // Skip OVN's integration bridge. Its flow table is large and irrelevant to steering.
-    if bridge == neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE {
+    if bridge == neighsteer_ovn::model::constants::DEFAULT_INTEGRATION_BRIDGE {
         return None;
     }
     Some(bridge)

@@ -8,9 +8,13 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_contract::Mac;
-use neighsteer_ovn::{constants::is_external_port, node_checks::Meters};
-use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{diagnosis::node_checks::Meters, model::constants::is_external_port};
+use neighsteer_ovsdb::{
+    snapshot::Snapshot,
+    value::Row,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
 
 use super::{
     names::Interner,

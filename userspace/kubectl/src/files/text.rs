@@ -7,8 +7,8 @@ use std::{
 };
 
 use memchr::memmem::Finder;
-use neighsteer_openflow::Flow;
-use neighsteer_ovn::plan::is_steering;
+use neighsteer_openflow::flow::Flow;
+use neighsteer_ovn::steering::plan::is_steering;
 
 use crate::text::Text;
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use flate2::read::MultiGzDecoder;
-use neighsteer_bundles::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
+use neighsteer_bundles::limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
 use serde::Serialize;
 
 use super::{Coverage, Report, group_by_message, section};

@@ -2,9 +2,9 @@
 //! printed but are not treated as findings.
 
 use neighsteer_contract::{
-    Count,
     audit::Audit,
     incidents::Incidents,
+    lists::Count,
     neighbors::Neighbor,
     status::{Status, shared_lookup_warning},
 };

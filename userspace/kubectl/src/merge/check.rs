@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
-    Count,
-    audit::{Audit, Limit, RESUBMIT_LIMIT},
+    audit::Audit,
     doctor::{Check, Verdict},
     dry_run::DryRun,
+    lists::Count,
     need::{Answer, Need},
+    resubmits::{Limit, RESUBMIT_LIMIT},
 };
 use serde::Serialize;
 

@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
 };
 
-use neighsteer_contract::Mac;
+use neighsteer_common::ids::Mac;
 use serde::Serialize;
 
 use crate::{

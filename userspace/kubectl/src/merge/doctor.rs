@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
-    List,
     doctor::{Check, Verdict},
+    lists::List,
 };
 use serde::Serialize;
 

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use neighsteer_contract::{
-    audit::{Limit, RESUBMIT_LIMIT},
     need::{Answer, Cost, Load, Need, NoEvidence},
+    resubmits::{Limit, RESUBMIT_LIMIT},
 };
 use serde::Serialize;
 

@@ -11,10 +11,8 @@ use std::{
     net::IpAddr,
 };
 
-use neighsteer_contract::{
-    Mac,
-    neighbors::{AddressOrMac, Neighbor, Role},
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::{AddressOrMac, Neighbor, Role};
 use serde::Serialize;
 
 use super::{

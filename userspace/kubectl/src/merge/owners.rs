@@ -6,7 +6,8 @@ use std::{
     net::IpAddr,
 };
 
-use neighsteer_contract::{Mac, neighbors::AddressOrMac};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::AddressOrMac;
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use neighsteer_contract::{
-    audit::RESUBMIT_LIMIT,
     need::{Answer, Need, Step},
+    resubmits::RESUBMIT_LIMIT,
 };
 
 use super::{cell, section};

@@ -8,10 +8,8 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use crate::{
-    datapath::read::now_ns,
-    time::{Millis, Now},
-};
+use neighsteer_datapath::read::now_ns;
+use neighsteer_ovn::base::time::{Millis, Now};
 
 /// How far a [`Clock`] can be behind the eBPF program's timestamp of the same moment. The clock
 /// starts from the kernel's coarse time, whose tick is up to 10 ms, and rounds down.

@@ -7,20 +7,21 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_common::Validate;
+use neighsteer_common::check::Validate;
+use neighsteer_datapath::hook::Hook;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::{MirrorTo, Settings},
+        statics::{self, Strategy},
+    },
+    model::prefix::Prefix,
+    steering::plan::{Gates, Install, idle_timeout},
+};
+use neighsteer_ovsdb::{remote::Remote, tls::TlsFiles};
+use neighsteer_sources::{SourceConfig, error::SourceError};
 
 use super::mode::HostConfig;
-pub use crate::mirror::MirrorTo;
-use crate::{
-    datapath::Hook,
-    mirror::Settings,
-    openflow::Switch,
-    ovsdb::{Remote, TlsFiles},
-    plan::{Gates, Install, idle_timeout},
-    sources::{self, SourceConfig, SourceError},
-    statics::{self, Strategy},
-    topology::Prefix,
-};
 
 /// Default for `--mirror-grace`, in seconds. Long enough to ride out a typical database restart.
 pub(crate) const DEFAULT_MIRROR_GRACE: u32 = 5;
@@ -139,7 +140,7 @@ impl NodeConfig {
     pub fn check(&self) -> Result<(), SourceError> {
         // Starting the source validates it, and dropping it stops it again.
         if let Some(source) = &self.source {
-            drop(sources::start(source.clone())?);
+            drop(neighsteer_sources::start(source.clone())?);
         }
         Ok(())
     }

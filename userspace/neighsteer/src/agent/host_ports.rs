@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
+use neighsteer_openflow::{matching::Match, switch::Switch, unixctl::UnixCtl};
+use neighsteer_ovn::model::topology::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows};
 use tokio::{sync::watch, time::timeout};
 
 use super::model::Model;
-use crate::{
-    openflow::{Match, Switch, unixctl::UnixCtl},
-    topology::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows},
-};
 
 /// How often the few flows for the node's MAC are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ pub mod db;
 pub mod dpu;
 mod driver;
 pub mod ebpf;
-pub(crate) mod errors;
+pub mod errors;
 pub(crate) mod healing;
 pub(crate) mod host_ports;
 pub(crate) mod messages;
@@ -23,9 +23,4 @@ pub mod steering;
 pub(crate) mod tasks;
 mod write_rate;
 
-pub(crate) use config::Config;
-pub use config::{Connection, MirrorTo, NodeConfig};
-pub use dpu::host_agent::interfaces as observed_interfaces;
 pub(crate) use driver::run_with;
-pub use errors::format_error_chain;
-pub use mode::{HostConfig, ModeError, NodeMode};

@@ -3,9 +3,8 @@
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
+use neighsteer_ovn::{model::representor::ConfiguredRepresentors, steering::plan::Gates};
 use serde::{Deserialize, Serialize};
-
-use crate::{plan::Gates, representor::ConfiguredRepresentors};
 
 /// What kind of node this is, as in ovnkube-node (`ovnkube-node-mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]

@@ -9,15 +9,18 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use crate::{
-    ids::OfPort,
-    ovsdb::Change,
-    plan::{BridgePlan, Gates, Install, plan},
-    rows::{Applied, Rows, Table},
-    topology::{
-        self, Dpu, HostAnswers, HostQuery, Incumbents, LocalRouter, SkipReason, Skipped, Topology,
+use neighsteer_common::ids::OfPort;
+use neighsteer_ovn::{
+    model::{
+        rows::{Applied, Rows, monitored::Table},
+        topology::{
+            self, Dpu, HostAnswers, HostQuery, Incumbents, LocalRouter, SkipReason, Skipped,
+            Topology,
+        },
     },
+    steering::plan::{BridgePlan, Gates, Install, plan},
 };
+use neighsteer_ovsdb::cache::Change;
 
 /// Desired state for every bridge on the node, keyed by name. An empty plan removes everything the
 /// agent installed on that bridge.
@@ -221,7 +224,7 @@ impl Model {
     }
 
     /// Maps each interface in the given `Port` rows to its OpenFlow port number.
-    fn ports(&self, ports: &[crate::ovsdb::Uuid]) -> BTreeMap<Arc<str>, OfPort> {
+    fn ports(&self, ports: &[neighsteer_ovsdb::value::Uuid]) -> BTreeMap<Arc<str>, OfPort> {
         ports
             .iter()
             .filter_map(|port| self.rows.ports.get(port))
@@ -266,8 +269,9 @@ impl Model {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovn::fixtures::{Network, Node};
+
     use super::*;
-    use crate::fixtures::{Network, Node};
 
     fn model(networks: &[Network]) -> Model {
         let mut node = Node::default();

@@ -12,10 +12,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use neighsteer_common::{ids::Mac, plain_file};
+use neighsteer_ovn::model::topology::Incumbents;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::{ids::Mac, plain_file, topology::Incumbents};
 
 /// The size limit of the state file, in bytes. A thousand ports take a few tens of KB.
 const MAX_FILE_BYTES: u64 = 64 << 20;

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use neighsteer_ovn::model::rows::monitored::Database;
 
-use crate::{agent::model::Model, rows::Database};
+use crate::agent::model::Model;
 
 /// The timeout for connecting to one database.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);

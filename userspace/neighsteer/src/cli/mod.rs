@@ -6,7 +6,7 @@ pub(crate) mod bundle;
 pub mod capture;
 pub(crate) mod client;
 pub mod commands;
-mod databases;
+pub mod databases;
 pub mod output;
 mod signals;
 
@@ -241,7 +241,7 @@ pub fn main_with_commit(commit: Option<&str>) -> ExitCode {
 fn report_error(error: &anyhow::Error) -> ExitCode {
     print_to_stderr(&format!(
         "error: {}",
-        crate::agent::format_error_chain(error.as_ref())
+        crate::agent::errors::format_error_chain(error.as_ref())
     ));
     ExitCode::from(2)
 }

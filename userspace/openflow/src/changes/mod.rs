@@ -5,7 +5,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::{Cookie, Flow, FlowKey};
+use crate::{
+    flow::{Flow, FlowKey},
+    ids::Cookie,
+};
 
 /// The deletions and additions needed to bring a bridge to the desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]

@@ -72,7 +72,7 @@ fn colliding_flows() -> impl Strategy<Value = Vec<Flow>> {
         flow.cookie = Cookie(flow.cookie.0 % 2 + OURS.0);
         flow.table = 0;
         flow.priority %= 3;
-        flow.matches = crate::Match::default();
+        flow.matches = crate::matching::Match::default();
         flow
     });
     proptest::collection::vec(prop_oneof![colliding, any_flow()], 0..12)

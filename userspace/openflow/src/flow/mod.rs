@@ -7,7 +7,11 @@ use std::fmt;
 
 use serde::ser::SerializeStruct;
 
-use crate::{Cookie, LearnReply, Match, Port};
+use crate::{
+    ids::{Cookie, Port},
+    learn::LearnReply,
+    matching::Match,
+};
 
 /// One action of a flow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,7 +25,7 @@ pub enum Action {
     /// Removes the outermost VLAN tag. The flow must match a VLAN.
     PopVlan,
     /// Sends a packet-in to the connections with this controller ID
-    /// ([`Switch::watch_frames`](crate::Switch::watch_frames)).
+    /// ([`Switch::watch_frames`](crate::switch::Switch::watch_frames)).
     Controller {
         /// The controller ID. Avoid 0, which is the default for every connection.
         id: u16,
@@ -29,8 +33,8 @@ pub enum Action {
         max_len: u16,
     },
     /// Like [`Action::Controller`], with a meter that drops packet-ins above
-    /// [`PACKET_IN_RATE`](crate::PACKET_IN_RATE) in the datapath.
-    /// [`Switch::change_flows`](crate::Switch::change_flows) adds the meter.
+    /// [`PACKET_IN_RATE`](crate::packet_in_rate::PACKET_IN_RATE) in the datapath.
+    /// [`Switch::change_flows`](crate::switch::Switch::change_flows) adds the meter.
     MeteredController {
         /// The controller ID, as in [`Action::Controller`].
         id: u16,

@@ -1,8 +1,9 @@
 //! Tests for formatting flows in ovs-ofctl syntax.
 
+use neighsteer_common::ids::OfPort;
+
 use super::*;
-use crate::OfPort;
-use crate::Protocol;
+use crate::matching::Protocol;
 
 fn ofport(number: i64) -> OfPort {
     OfPort::from_column(Some(number)).unwrap()

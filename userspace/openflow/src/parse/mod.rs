@@ -7,8 +7,14 @@ pub(crate) mod tests;
 
 use std::str::FromStr;
 
-use super::{Action, Cookie, Flow, InstalledFlow, LearnReply, Match, Port, Protocol};
-use crate::{OfPort, matching::set_once};
+use neighsteer_common::ids::OfPort;
+
+use crate::{
+    flow::{Action, Flow, InstalledFlow},
+    ids::{Cookie, Port},
+    learn::LearnReply,
+    matching::{Match, Protocol, set_once},
+};
 
 /// OpenFlow's default priority, which `dump-flows` omits from its output.
 const DEFAULT_PRIORITY: u16 = 32768;

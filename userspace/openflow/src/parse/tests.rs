@@ -1,9 +1,9 @@
 //! Tests for the ovs-ofctl flow parser, plus proptest strategies for generating flows.
 
+use neighsteer_common::ids::Mac;
 use proptest::prelude::*;
 
 use super::*;
-use crate::Mac;
 
 /// Output of Open vSwitch 3.1 with `-O OpenFlow13 --no-names`, except for the `NXST_FLOW` heading
 /// and the flow after it, which are from OpenFlow 1.0.

@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    SwitchError,
+    error::SwitchError,
     pipeline_flow::PipelineEvent,
     wire::{EncodeError, Message, Received, Request, Version},
 };

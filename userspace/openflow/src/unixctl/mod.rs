@@ -12,13 +12,16 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_common::plain_file;
+use neighsteer_common::{
+    ids::{Mac, OfPort},
+    plain_file,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
 
-use crate::{Mac, OfPort, Port};
+use crate::ids::Port;
 
 /// The maximum reply size in bytes. The largest reply we measured, a trace of about 4,000 lookups,
 /// was under 1 MiB.

@@ -17,7 +17,7 @@ use super::{
     reader::{Reader, WireError},
     writer::{EncodeError, with_length},
 };
-use crate::{Action, ExtraAction, Lease};
+use crate::{extra_action::ExtraAction, flow::Action, lease::Lease};
 
 // Instruction types (`OFPIT_*`).
 const GOTO_TABLE: u16 = 1;

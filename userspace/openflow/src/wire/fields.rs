@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::{BufMut, BytesMut};
+use neighsteer_common::ids::{Mac, OfPort};
 
 use super::{
     padding,
@@ -16,9 +17,9 @@ use super::{
     writer::{EncodeError, with_length},
 };
 use crate::{
-    Mac, Match, OfPort, Port, Protocol,
+    ids::Port,
     lasting::Tci,
-    matching::{MULTICAST, set_once},
+    matching::{MULTICAST, Match, Protocol, set_once},
 };
 
 /// `OFPMT_OXM`: the match is a list of OXM fields.

@@ -1,6 +1,6 @@
 //! The part of a flow that is decoded before its match and actions.
 
-use crate::Cookie;
+use crate::ids::Cookie;
 
 /// A flow's table, priority and cookie.
 #[derive(Clone, Copy)]

@@ -12,7 +12,13 @@
 use bytes::BufMut;
 
 use super::{NICIRA, padding, reader::Reader};
-use crate::{Action, Cookie, ExtraAction, LearnReply, Lease, Request};
+use crate::{
+    extra_action::ExtraAction,
+    flow::Action,
+    ids::Cookie,
+    learn::{LearnReply, Request},
+    lease::Lease,
+};
 
 /// `NXAST_LEARN`.
 const LEARN: u16 = 16;

@@ -1,6 +1,7 @@
 //! Decodes the messages that a bridge sends.
 
 use bytes::BytesMut;
+use neighsteer_common::ids::{Mac, OfPort};
 
 use super::{
     EXPERIMENTER, FLOW_MONITOR, FLOWS, METER_CONFIGS, METERS, MULTIPART_EXPERIMENTER, NO_FLOOD,
@@ -14,8 +15,12 @@ use super::{
     reader::{Reader, WireError},
 };
 use crate::{
-    Cookie, Flow, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port, PortDescription,
-    PortEvent, lasting::strip_pcp_match, pipeline_flow::PipelineEvent,
+    description::{Meter, PortDescription},
+    event::{FlowEvent, FrameCopy, PortEvent},
+    flow::{Flow, InstalledFlow},
+    ids::{Cookie, Port},
+    lasting::strip_pcp_match,
+    pipeline_flow::PipelineEvent,
 };
 
 /// The message header length in bytes.

@@ -7,7 +7,7 @@ use super::{
     NICIRA,
     reader::{Reader, WireError},
 };
-use crate::{Action, PACKET_IN_RATE};
+use crate::{flow::Action, packet_in_rate::PACKET_IN_RATE};
 
 const CONTROLLER2: u16 = 37;
 

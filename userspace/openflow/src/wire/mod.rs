@@ -2,7 +2,7 @@
 //! without performing any I/O.
 //!
 //! Ports and packets use OpenFlow 1.0, the only version with no-flood; flows and meters use 1.3.
-//! Only the messages and Open vSwitch extensions that [`Switch`](crate::Switch) needs are
+//! Only the messages and Open vSwitch extensions that [`Switch`](crate::switch::Switch) needs are
 //! implemented.
 
 mod actions;

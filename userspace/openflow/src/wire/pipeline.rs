@@ -20,7 +20,9 @@ use super::{
     writer::{EncodeError, with_length},
 };
 use crate::{
-    Action, ExtraAction, Flow, Match,
+    extra_action::ExtraAction,
+    flow::{Action, Flow},
+    matching::Match,
     pipeline_flow::{CONTROLLER_ID, Field, Fields, PipelineAction, PipelineFlow},
 };
 

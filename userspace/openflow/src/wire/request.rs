@@ -5,6 +5,7 @@
 //! packet's destination MAC, and a pipeline flow is a flow on OVN's integration bridge.
 
 use bytes::{BufMut, BytesMut};
+use neighsteer_common::ids::{Mac, OfPort};
 
 use super::{
     EXPERIMENTER, FLOW_MONITOR, FLOWS, METER_CONFIGS, METERS, MULTIPART_EXPERIMENTER, NICIRA,
@@ -17,9 +18,12 @@ use super::{
     writer::{EncodeError, with_length},
 };
 use crate::{
-    Cookie, Flow, Mac, Match, OfPort, RewriteFlow,
+    flow::Flow,
+    ids::Cookie,
     lasting::{Tci, Timeouts},
+    matching::Match,
     pipeline_flow::{Fields, PipelineFlow},
+    rewrite_flow::RewriteFlow,
 };
 
 // Message types (`OFPT_*`).

@@ -9,7 +9,10 @@ use super::{
     fields::{ETH_DST, HAS_MASK, VLAN_VID, basic_oxm_header, put_match_with},
     writer::{EncodeError, with_length},
 };
-use crate::{Rewrite, RewriteFlow, lasting::Tci};
+use crate::{
+    lasting::Tci,
+    rewrite_flow::{Rewrite, RewriteFlow},
+};
 
 // Class and field numbers for OXM and NXM headers.
 const CLASS_NXM_1: u32 = 0x0001;

@@ -1,12 +1,16 @@
 //! Tests for OpenFlow encoding and decoding, using known byte sequences and randomised input.
 
 use bytes::{BufMut, BytesMut};
+use neighsteer_common::ids::{Mac, OfPort};
 use proptest::{collection::vec, option, prelude::*};
 
 use super::*;
 use crate::{
-    Action, Cookie, Flow, FlowEvent, InstalledFlow, Mac, Match, OfPort, Port, PortDescription,
-    PortEvent, Protocol,
+    description::PortDescription,
+    event::{FlowEvent, PortEvent},
+    flow::{Action, Flow, InstalledFlow},
+    ids::{Cookie, Port},
+    matching::{Match, Protocol},
 };
 
 /// The offset of the match in a bundled flow-mod.

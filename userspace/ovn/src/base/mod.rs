@@ -3,5 +3,3 @@
 pub mod lenient;
 pub mod time;
 pub(crate) mod timers;
-
-pub(crate) use neighsteer_contract::words as text;

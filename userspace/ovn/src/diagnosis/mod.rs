@@ -2,7 +2,7 @@
 //! module depends on this one.
 
 pub mod audit;
-mod evidence;
+pub mod evidence;
 pub mod incidents;
 pub mod node_checks;
 pub mod why;

@@ -2,12 +2,15 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use neighsteer_common::{peers::Summary, reachability::PathSlot};
+use neighsteer_common::{
+    ids::{Mac, OfPort},
+    peers::Summary,
+    reachability::PathSlot,
+};
 
 use super::Assignment;
 use crate::{
     base::time::Millis,
-    ids::{Mac, OfPort},
     model::topology::BridgeGroup,
     neighbours::{Traffic, View},
 };

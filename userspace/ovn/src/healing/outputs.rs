@@ -7,18 +7,18 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_openflow::ids::Port;
 use serde::{Deserialize, Serialize};
 
 use super::Assignment;
 use crate::{
     base::lenient::or_default,
-    ids::{Mac, OfPort},
     model::{
         frames::{ALL_NODES, Message, NeighbourMessage},
         topology::{BridgeGroup, host_endpoint::host_port},
     },
     neighbours::Path,
-    openflow::Port,
 };
 
 /// The result of one step of a [`Healer`](super::Healer).

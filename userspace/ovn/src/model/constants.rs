@@ -1,7 +1,7 @@
 //! Limits and naming conventions defined by OVN and OVN-Kubernetes and used throughout the agent.
 //!
 //! See also [`Masquerade`](super::masquerade::Masquerade) for masquerade addresses,
-//! [`plan`](crate::steering::plan) for flow cookies and [`Table`](super::rows::Table) for table
+//! [`plan`](crate::steering::plan) for flow cookies and [`Table`](crate::model::rows::monitored::Table) for table
 //! names.
 
 /// How long OVN buffers a packet while waiting for a MAC binding.
@@ -51,4 +51,5 @@ pub fn is_external_port(name: &str) -> bool {
 pub(crate) const BINDING_AGE_MS: u64 = 300_000;
 
 /// The default cookie of ovnkube-node's flows.
-pub(crate) const OVNKUBE_COOKIE: crate::openflow::Cookie = crate::openflow::Cookie(0xdef_f105);
+pub(crate) const OVNKUBE_COOKIE: neighsteer_openflow::ids::Cookie =
+    neighsteer_openflow::ids::Cookie(0xdef_f105);

@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::{ids::Mac, model::topology::BridgeGroup};
+use neighsteer_common::ids::Mac;
+
+use crate::model::topology::BridgeGroup;
 
 const TYPE_VLAN: u16 = 0x8100;
 const TYPE_ARP: u16 = 0x0806;

@@ -4,11 +4,11 @@
 pub mod constants;
 pub mod frames;
 pub mod gateway;
-pub(crate) mod masquerade;
+pub mod masquerade;
 pub mod nodes;
-pub(crate) mod prefix;
+pub mod prefix;
 pub mod representor;
-pub(crate) mod routes;
+pub mod routes;
 pub mod rows;
 pub(crate) mod static_route;
 pub mod topology;

@@ -2,8 +2,9 @@
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{masquerade::Masquerade, prefix::Prefix, rows::StaticRoute};
-use crate::ovsdb::Uuid;
 
 /// A static route of a logical router.
 #[derive(Clone, Debug, PartialEq, Eq)]

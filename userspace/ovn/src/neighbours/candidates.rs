@@ -5,10 +5,11 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::inputs::{Announcement, Event, Path, View};
 use crate::{
     base::time::Millis,
-    ids::Mac,
     model::{constants::BINDING_AGE_MS, gateway::known_macs::share_load_balancing_group},
 };
 

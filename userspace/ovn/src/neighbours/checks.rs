@@ -5,6 +5,8 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     candidates::Candidates,
     entry::{Entry, HISTORY_MS, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, Outage, RECENT_MS},
@@ -14,7 +16,7 @@ use super::{
     states::State,
     table::NeighbourTable,
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// New neighbours are not checked once the table holds this many entries. The limit is doubled for
 /// two-way traffic, and does not apply to next hops.

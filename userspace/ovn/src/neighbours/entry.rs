@@ -3,6 +3,8 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     candidates::{Announcements, Candidates, HOST_ENTRY_LAG_MS},
     inputs::{Event, Stray, View},
@@ -10,7 +12,7 @@ use super::{
     replaced::{Replaced, SHORT_ABSENCE_MS},
     states::State,
 };
-use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
+use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 
 /// How long a checked address and a replaced MAC are remembered. Without the agent, routers could
 /// keep using an old MAC for this long.

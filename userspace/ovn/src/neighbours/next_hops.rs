@@ -6,8 +6,10 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::inputs::{Path, View};
-use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
+use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 
 /// How long next-hop MACs are cached, and the shortest time between two scans for due probes.
 const CACHE_MS: u64 = 500;

@@ -2,8 +2,10 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::inputs::Trigger;
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// Minimum interval between frames, and the timeout of a probe whose MAC is probably dead.
 pub(crate) const FRAME_GAP_MS: u64 = 100;

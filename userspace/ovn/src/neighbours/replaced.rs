@@ -3,11 +3,13 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     inputs::{Path, View},
     outputs::REPLY_WINDOW_MS,
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// Linux usually keeps a MAC through an absence this short, so such a MAC always comes back.
 pub(super) const SHORT_ABSENCE_MS: u64 = 10_000;

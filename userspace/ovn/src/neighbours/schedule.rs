@@ -4,6 +4,8 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     candidates::Candidates,
     entry::{Entry, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, RECENT_MS},
@@ -12,7 +14,7 @@ use super::{
     outputs::{Class, FRAME_GAP_MS, Probe, Rank, SLOW_RETRANSMIT_MS},
     states::State,
 };
-use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
+use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 
 /// The longest pause before a next hop without any reply is checked again.
 const MAX_NEXT_HOP_RETRY_MS: u64 = 4_000;

@@ -1,10 +1,12 @@
 //! The states of an address in the neighbour table.
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     inputs::{Stray, Trigger},
     outputs::{Decision, REPLY_WINDOW_MS},
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// How long OVN may take to write an earlier frame's MAC to the source's row.
 pub(super) const LATE_WRITE_MS: u64 = 1_000;

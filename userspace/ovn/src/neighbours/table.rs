@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, mem, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     entry::{Entry, RECENT_MS},
     inputs::{Event, StaticBinding, Stray, View},
@@ -13,7 +15,6 @@ use super::{
 };
 use crate::{
     base::{time::Millis, timers::TimerQueue},
-    ids::Mac,
     model::gateway::known_macs::share_load_balancing_group,
 };
 

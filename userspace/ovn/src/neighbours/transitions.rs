@@ -35,6 +35,8 @@
 //!
 //! Without a mirror, OVN alone handles the frames that arrive in the states stale and failed.
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     candidates::Candidates,
     inputs::{
@@ -55,7 +57,7 @@ use super::{
         },
     },
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// Window in which the eBPF program and a packet-in may both report the same stray frame.
 const SAME_FRAME_MS: u64 = 80;

@@ -22,9 +22,13 @@ use self::{
     transaction::{TransactionSeed, WrittenRow},
 };
 use crate::{
-    Datum, MonitorRequest, Row, Snapshot, Uuid,
     cache::{Interner, build_row},
-    wire::schema::{Layout, SchemaError, layouts},
+    snapshot::Snapshot,
+    value::{Datum, Row, Uuid},
+    wire::{
+        monitor::MonitorRequest,
+        schema::{Layout, SchemaError, layouts},
+    },
 };
 
 /// The maximum schema size in bytes. OVN's schemas are about 20 kB.

@@ -7,7 +7,10 @@ use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
 
 use super::*;
-use crate::{Datum, TableRequest, Uuid};
+use crate::{
+    value::{Datum, Uuid},
+    wire::monitor::TableRequest,
+};
 
 const DATE_MS: i64 = 7;
 

@@ -10,7 +10,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::MAX_ROWS;
-use crate::{Uuid, wire::schema::Layout};
+use crate::{value::Uuid, wire::schema::Layout};
 
 /// A row's unparsed values, by column name.
 type RawRow = BTreeMap<String, Box<RawValue>>;

@@ -48,7 +48,7 @@ pub struct Batch {
     /// The generation of the conditions that selected these rows, as returned by
     /// [`Client::set_condition`].
     ///
-    /// [`Client::set_condition`]: super::Client::set_condition
+    /// [`Client::set_condition`]: crate::client::Client::set_condition
     pub conditions: u64,
 }
 

@@ -9,11 +9,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use neighsteer_ovn::model::nodes::{Inventory, Node, ObjectError, UplinkState, manifest::Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::{sync::watch, task::JoinHandle};
-
-use crate::nodes::{Inventory, Node, ObjectError, UplinkState, manifest::Kind};
 
 #[cfg(test)]
 mod tests;

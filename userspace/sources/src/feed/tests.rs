@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use neighsteer_ovn::model::nodes::Problem;
+
 use super::*;
-use crate::nodes::Problem;
 
 fn node(address: &str) -> Node {
     Node {

@@ -10,14 +10,14 @@ mod tests;
 
 use std::{fs, path::PathBuf, time::Duration};
 
+use scan::{KINDS, Scanner};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    NodeFeed,
     error::SourceError,
     feed::{Publisher, spawn_feed},
 };
-use scan::{KINDS, Scanner};
+use crate::feed::NodeFeed;
 
 /// How long a file must be unchanged before it is read, in case it is still being written.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

@@ -1,8 +1,10 @@
 //! Parses the Kubernetes objects in a JSON or YAML manifest file.
 
+use neighsteer_common::plain_file::text;
+use neighsteer_ovn::model::nodes::manifest::Manifest;
 use serde_json::Value;
 
-use crate::{error::with_causes, nodes::manifest::Manifest, plain_file::text};
+use crate::error::with_causes;
 
 /// Parses a sequence of JSON or YAML documents.
 ///

@@ -9,16 +9,14 @@ use std::{
     sync::Arc,
 };
 
-use super::parse::parse;
-use crate::{
-    error::with_causes,
-    feed::Publisher,
-    nodes::{
-        Inventory,
-        manifest::{Kind, Manifest},
-    },
-    plain_file,
+use neighsteer_common::plain_file;
+use neighsteer_ovn::model::nodes::{
+    Inventory,
+    manifest::{Kind, Manifest},
 };
+
+use super::parse::parse;
+use crate::{error::with_causes, feed::Publisher};
 
 /// The kinds of objects that manifests can hold.
 pub(super) const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];

@@ -4,12 +4,17 @@ use std::{
     collections::BTreeSet, fs, net::IpAddr, os::unix::fs::symlink, path::Path, time::Duration,
 };
 
+use neighsteer_ovn::model::nodes::Inventory;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::{NodeFeed, SourceConfig, SourceStatus, nodes::Inventory, start};
+use crate::{
+    SourceConfig,
+    feed::{NodeFeed, SourceStatus},
+    start,
+};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 

@@ -53,7 +53,7 @@ impl ClientFactory {
         kubeconfig::trim_token(&mut config.auth_info)?;
         neighsteer_kubeclient::client(config, kubeconfig::warn_once).map_err(|error| {
             // Use the redacted message if there is one, as the original may contain secrets.
-            let cause = neighsteer_kubeclient::redacted(&error)
+            let cause = neighsteer_kubeclient::redact::redacted(&error)
                 .map_or_else(|| error.into(), BoxError::from);
             SourceError::new("the credentials or TLS settings cannot be used", cause)
         })

@@ -11,7 +11,7 @@ use neighsteer_ovn::healing::{Assignments, ObjectQuery};
 use tokio::time::{Instant, timeout};
 
 use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::ApiTimeouts};
-use crate::{SourceConfig, SourceError};
+use crate::{SourceConfig, error::SourceError};
 
 const PATH: &str = "/apis/k8s.ovn.org/v1/egressips";
 /// A later answer may already be out of date.

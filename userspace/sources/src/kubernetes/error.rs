@@ -2,8 +2,9 @@
 
 use std::{error::Error, time::Duration};
 
+use neighsteer_kubeclient::{redact::redacted, tls::TlsRefusal};
+
 use crate::{error::with_causes, feed::NoNodes};
-use neighsteer_kubeclient::{TlsRefusal, redacted};
 
 /// An error from listing or watching objects, or from creating an event.
 #[derive(Debug, thiserror::Error)]

@@ -13,6 +13,7 @@ use kube::{
     api::ListParams,
     core::{ListMeta, Status},
 };
+use neighsteer_ovn::model::nodes::manifest::Kind;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 use tokio::{
@@ -21,10 +22,7 @@ use tokio::{
 };
 
 use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::ApiTimeouts};
-use crate::{
-    feed::{Object, Publisher},
-    nodes::manifest::Kind,
-};
+use crate::feed::{Object, Publisher};
 
 /// Watches that the server closes sooner than this are treated as failures.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);

@@ -6,13 +6,11 @@ use kube::{
     Config,
     config::{AuthInfo, KubeconfigError},
 };
-use neighsteer_kubeclient::{Error as ClientError, describe};
+use neighsteer_common::plain_file::{self, text};
+use neighsteer_kubeclient::{error::Error as ClientError, redact::describe};
 use secrecy::ExposeSecret as _;
 
-use crate::{
-    error::SourceError,
-    plain_file::{self, text},
-};
+use crate::error::SourceError;
 
 /// The maximum kubeconfig size in bytes, with ample room for keys and certificates.
 const MAX_KUBECONFIG_BYTES: u64 = 16 << 20;
@@ -33,10 +31,10 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
     // kube's own loader would block on a FIFO, or read from a device forever.
     let text = plain_file::read_text(path, MAX_KUBECONFIG_BYTES)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
-    let kubeconfig = neighsteer_kubeclient::parse(&text, path, warn_once);
+    let kubeconfig = neighsteer_kubeclient::parse::parse(&text, path, warn_once);
     let config = kubeconfig.and_then(|mut kubeconfig| {
         kubeconfig.current_context = context.map(str::to_owned).or(kubeconfig.current_context);
-        neighsteer_kubeclient::config(kubeconfig, warn_once)
+        neighsteer_kubeclient::config::config(kubeconfig, warn_once)
     });
     config.map_err(|error| {
         let cause = match (&error, context) {

@@ -13,13 +13,14 @@ mod tests;
 mod timeouts;
 mod write_events;
 
-use super::feed::Publisher;
-use crate::nodes::{Node, UplinkState};
 use access::ClientFactory;
 pub use egress_ips::EgressIpReader;
 use follow::Watcher;
+use neighsteer_ovn::model::nodes::{Node, UplinkState};
 pub use timeouts::ApiTimeouts;
 pub use write_events::{NodeEvent, Reporter};
+
+use super::feed::Publisher;
 
 /// Watches Node and `UplinkState` objects and publishes them. Never returns.
 pub(super) async fn watch(

@@ -4,7 +4,10 @@
 use std::{fs, time::Instant};
 
 use anyhow::ensure;
-use neighsteer::ovsdb::{MonitorRequest, TableRequest, file::DatabaseFile};
+use neighsteer_ovsdb::{
+    file::DatabaseFile,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
 use neighsteer_tests::{
     lab::Lab,
     performance::{Figure, variant},

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     demo::report_activity,
     lab::{

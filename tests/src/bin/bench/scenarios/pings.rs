@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ids::Mac;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     control_plane,
     demo::{report_activity, simultaneous, wait_until_idle},

@@ -8,7 +8,8 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer::{datapath::read::counters, ids::Mac};
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::read::counters;
 use neighsteer_tests::{
     demo::{report_activity, wait_until_idle, wait_until_steered},
     frames::arp_announcement,
@@ -89,7 +90,7 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
         report_activity(format_args!("{rows} rows, start {turn}"));
         lab.set_flows(FlowSet::Base)?;
         // Remove the previous agent's eBPF program and counters, if any.
-        let _ = neighsteer::datapath::detach(&lab.uplink(), pins);
+        let _ = neighsteer_datapath::detach::detach(&lab.uplink(), pins);
         wait_until_idle(lab)?;
         for (phase_samples, time) in samples.iter_mut().zip(measure_one_start(lab, pins, rows)?) {
             phase_samples.push(time.as_secs_f64() * 1e3);

@@ -1,7 +1,7 @@
 //! Tests that mirroring copes with a skewed or stepped node clock, and that it catches up after the
 //! agent has been down for a long time.
 
-use neighsteer::mirror::ClockState;
+use neighsteer_ovn::mirroring::mirror::ClockState;
 use neighsteer_tests::{mirroring::follower_port, southbound::now};
 
 use super::{HOUR_MS, MirrorHarness, delete_binding, follower_rows, update_source_mac};

@@ -5,9 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use neighsteer::{
-    agent::db::connect::MAC_BINDING,
-    ovsdb::{Clause, Client, Operation, Uuid},
+use neighsteer_ovn::mirroring::mirror::TABLE as MAC_BINDING;
+use neighsteer_ovsdb::{
+    client::Client,
+    value::Uuid,
+    wire::{condition::Clause, operation::Operation},
 };
 use neighsteer_tests::{
     mirroring::{SOURCE, follower_port},

@@ -19,19 +19,27 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::{
-    agent::{
-        clock::Clock,
-        db::connect::{MAC_BINDING, MAC_BINDING_COLUMNS},
+use neighsteer::agent::clock::Clock;
+use neighsteer_common::backoff::Backoff;
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::{
+            BindingRow, COLUMNS as MAC_BINDING_COLUMNS, GroupMembers, RowOperation, Settings,
+            Status, TABLE as MAC_BINDING, recompute,
+        },
+        writer::Retry,
     },
-    mirror::{BindingRow, GroupMembers, RowOperation, Settings, Status, recompute},
-    ovsdb::{
-        Backoff, Clause, Client, Operation, Options, Remote, Row, SessionError, TableRequest, Uuid,
-    },
-    topology::BridgeGroup,
-    writer::Retry,
+    model::topology::BridgeGroup,
+    neighbours::Decision,
 };
-use neighsteer_ovn::neighbours::Decision;
+use neighsteer_ovsdb::{
+    client::Client,
+    error::SessionError,
+    options::Options,
+    remote::Remote,
+    value::{Row, Uuid},
+    wire::{condition::Clause, monitor::TableRequest, operation::Operation},
+};
 use neighsteer_tests::{
     database::DatabaseServer,
     mirroring::{BRIDGE, LoopEvent, Mirroring, SOURCE, follower_port, group},

@@ -2,7 +2,7 @@
 
 use std::{process::Command, time::Duration};
 
-use neighsteer::ovsdb::Operation;
+use neighsteer_ovsdb::wire::operation::Operation;
 use neighsteer_tests::{
     database::DatabaseServer,
     mirroring::{SOURCE, follower_port},

@@ -1,7 +1,7 @@
 //! Tests two agents mirroring for the same chassis, with and without an OVSDB lock to coordinate
 //! them.
 
-use neighsteer::ovsdb::LockState;
+use neighsteer_ovsdb::lock_state::LockState;
 use neighsteer_tests::mirroring::{BRIDGE, Mirroring};
 
 use super::{MirrorHarness, follower_rows, update_source_mac};

@@ -4,8 +4,9 @@
 //! The writer collects changes for a short period, called a window, and then commits the net
 //! result.
 
-use neighsteer::{
-    agent::db::connect::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _,
+use neighsteer_ovn::mirroring::{
+    statics::{RowWrite, TABLE as STATIC_MAC_BINDING},
+    writer::RowChange as _,
 };
 use neighsteer_tests::static_rows::StaticWriter;
 
@@ -94,7 +95,7 @@ async fn existing_correct_rows_are_never_rewritten() {
     const NODES: u16 = 400;
     const CHANGED_NODE: u16 = 7;
     const REMOVED_NODE: u16 = 8;
-    let settings = neighsteer::statics::Settings {
+    let settings = neighsteer_ovn::mirroring::statics::Settings {
         chunk_rows: 5_000,
         ..settings()
     };

@@ -1,7 +1,7 @@
 //! Tests that the static binding writer survives leader changes in a three-server northbound
 //! cluster.
 
-use neighsteer::ovsdb::LockState;
+use neighsteer_ovsdb::lock_state::LockState;
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
 use super::{MacVersion, Statics, StaticsHarness, node_ip, node_mac, settings};

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use neighsteer::{
-    agent::db::connect::STATIC_MAC_BINDING,
-    ovsdb::{Clause, Client, Operation, OperationResult},
-    statics::Mode,
+use neighsteer_ovn::mirroring::statics::{Mode, TABLE as STATIC_MAC_BINDING};
+use neighsteer_ovsdb::{
+    client::Client,
+    wire::{condition::Clause, operation::Operation, outcome::OperationResult},
 };
 use neighsteer_tests::{mirroring::follower_port, northbound};
 

@@ -3,10 +3,17 @@
 
 use std::sync::Arc;
 
-use neighsteer::{
-    ovsdb::{Aborted, ErrorKind, Operation, TransactError, Uuid},
+use neighsteer_ovn::mirroring::{
     statics::{Batch, Reason, RowOperation, RowWrite, StaticRow},
     writer::{BatchId, Guard},
+};
+use neighsteer_ovsdb::{
+    error::TransactError,
+    value::Uuid,
+    wire::{
+        operation::Operation,
+        outcome::{Aborted, ErrorKind},
+    },
 };
 use neighsteer_tests::northbound::{self, Gateway};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer::agent::db::connect::STATIC_MAC_BINDING;
+use neighsteer_ovn::mirroring::statics::TABLE as STATIC_MAC_BINDING;
 use neighsteer_tests::{database::DatabaseServer, northbound::Gateway};
 use serde_json::Value;
 

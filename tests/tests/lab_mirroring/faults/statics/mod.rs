@@ -16,15 +16,22 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer::{
-    agent::db::connect::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
-    ids::Mac,
-    ovsdb::{Client, LockState, Remote, Row, SessionError, TableRequest, Uuid},
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::mirroring::{
     statics::{
-        BridgeBindings, Mode, Owner, RowOperation, Settings, StaticRow, Status, Target, Treatment,
-        WantedBinding, WantedBindings, recompute,
+        BridgeBindings, COLUMNS as STATIC_MAC_BINDING_COLUMNS, Mode, Owner, RowOperation, Settings,
+        StaticRow, Status, TABLE as STATIC_MAC_BINDING, Target, Treatment, WantedBinding,
+        WantedBindings, recompute,
     },
     writer::Retry,
+};
+use neighsteer_ovsdb::{
+    client::Client,
+    error::SessionError,
+    lock_state::LockState,
+    remote::Remote,
+    value::{Row, Uuid},
+    wire::monitor::TableRequest,
 };
 use neighsteer_tests::{
     database::DatabaseServer,

@@ -1,7 +1,7 @@
 //! Tests that the OVSDB lock allows only one agent at a time to write static bindings for a
 //! chassis.
 
-use neighsteer::ovsdb::LockState;
+use neighsteer_ovsdb::lock_state::LockState;
 
 use super::{LOCK, MacVersion, StaticsHarness};
 use crate::faults::on_server::run_in_background;

@@ -12,39 +12,46 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_contract::health::Settings;
-use neighsteer_contract::need::{Need, NoEvidence, Observed};
-use neighsteer_contract::status::Problem;
-use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::{
+    health::Settings,
+    need::{Need, NoEvidence, Observed},
+    status::Problem,
+};
+use neighsteer_ovn::{
+    base::lenient::or_default,
+    diagnosis::{
+        incidents::{Incident, Incidents},
+        node_checks::Resubmits,
+    },
+    mirroring::{mirror, shared_lookup},
+    model::topology::{BridgeGroup, Skipped},
+    resolving::scans::Routers,
+    steering::redirect,
+};
+use neighsteer_ovsdb::lock_state::LockState;
 use serde::{Deserialize, Serialize};
 
 use super::obsolete_fields;
-pub(crate) use crate::agent::ebpf::datapath_status::DatapathStatus;
-use crate::{
-    agent::{
-        bindings::{
-            mirrors::Mirrors,
-            node_ips::{NodeBindings, NodeBindingsStatus},
-            redirector::Redirector,
-            resolvers,
-            scan_limits::ScanLimiter,
-        },
-        config::Config,
-        ebpf::{attach::Attachments, drop_support::why_cannot_drop, no_evidence::why_no_evidence},
-        healing,
-        mode::NodeMode,
-        model::{Desired, Model},
-        process::reload,
-        static_str::{self, StaticStr},
-        steering::{BridgeSteering, Statuses, lasting::Lasting},
+use crate::agent::{
+    bindings::{
+        mirrors::Mirrors,
+        node_ips::{NodeBindings, NodeBindingsStatus},
+        redirector::Redirector,
+        resolvers,
+        scan_limits::ScanLimiter,
     },
-    diagnosis::incidents::{Incident, Incidents},
-    ids::Mac,
-    mirror,
-    ovsdb::LockState,
-    redirect,
-    scans::Routers,
-    topology::{BridgeGroup, Skipped},
+    config::Config,
+    ebpf::{
+        attach::Attachments, datapath_status::DatapathStatus, drop_support::why_cannot_drop,
+        no_evidence::why_no_evidence,
+    },
+    healing,
+    mode::NodeMode,
+    model::{Desired, Model},
+    process::reload,
+    static_str::{self, StaticStr},
+    steering::{BridgeSteering, Statuses, lasting::Lasting},
 };
 
 /// The agent's status in its wire format.
@@ -338,7 +345,7 @@ pub(crate) struct DatabaseStatus {
     /// How many times the connection was lost.
     pub disconnects: u64,
     /// How many connections and connection attempts have failed, by
-    /// [`SessionError::cause`](crate::ovsdb::SessionError::cause).
+    /// [`SessionError::cause`](neighsteer_ovsdb::error::SessionError::cause).
     #[serde(deserialize_with = "static_str::keys")]
     pub reconnects: BTreeMap<StaticStr, u64>,
 }
@@ -403,7 +410,7 @@ impl GroupStatus {
     /// Returns `true` if the uplink cannot have a program, which is no fault. The JSON only exposes
     /// this through the `not_counted` reason.
     pub(crate) fn cannot_be_counted(&self) -> bool {
-        use crate::topology::UplinkPath;
+        use neighsteer_ovn::model::topology::UplinkPath;
         matches!(
             self.not_counted.as_deref(),
             Some(UplinkPath::DPDK | UplinkPath::SHARED_BLOCK)
@@ -440,7 +447,7 @@ impl GroupStatus {
                 .map(|router| {
                     (
                         router.name.to_string(),
-                        neighsteer_ovn::gateway::network_name(router.network.as_deref()),
+                        neighsteer_ovn::model::gateway::network_name(router.network.as_deref()),
                     )
                 })
                 .collect(),
@@ -455,10 +462,10 @@ impl GroupStatus {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovn::diagnosis::incidents::Cause;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::diagnosis::incidents::Cause;
 
     fn parse_status(json: &Value) -> AgentStatus {
         AgentStatus::deserialize(json).unwrap()

@@ -3,18 +3,17 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use neighsteer_contract::{TruncatedList, audit, neighbors, status, why};
-use serde::Serialize;
-use serde_json::Value;
-
-use crate::{
-    audit::BridgeAudit,
+use neighsteer_contract::{audit, lists::TruncatedList, neighbors, status, why};
+use neighsteer_ovn::{
     diagnosis::{
+        audit::BridgeAudit,
         incidents::{ListedNeighbour, Role},
         why::{Check, Outcome},
     },
-    mirror::ModeStatus,
+    mirroring::mirror::ModeStatus,
 };
+use serde::Serialize;
+use serde_json::Value;
 
 /// One entry in the response to [`Command::Neighbours`](super::socket::Command::Neighbours).
 pub(crate) type Neighbor = neighbors::Neighbor<Arc<str>, Vec<Arc<str>>>;
@@ -26,7 +25,7 @@ pub(crate) struct AnnouncedNeighbor {
     pub(crate) neighbor: Neighbor,
     /// The MAC that has announced the address last on the gateway VLAN.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) announced_by: Option<crate::ids::Mac>,
+    pub(crate) announced_by: Option<neighsteer_common::ids::Mac>,
 }
 
 pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorMode<T> {
@@ -144,11 +143,11 @@ fn variant_name(variant: impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovn::diagnosis::why::Part;
     use serde::Deserialize as _;
     use serde_json::{json, to_value};
 
     use super::*;
-    use crate::diagnosis::why::Part;
 
     #[test]
     fn conversions_preserve_released_json() {

@@ -1,6 +1,7 @@
 //! Judges the node once, for `status`, `doctor`, `top`, the page and the plugin.
 
 use neighsteer_contract::health::{Health, Item, Kind, TO_DO};
+use neighsteer_ovn::diagnosis::incidents::{Cause, Incident};
 use serde_json::Value;
 
 use super::{
@@ -8,10 +9,7 @@ use super::{
     problems::{agent_problems, suspension},
     warnings::warnings,
 };
-use crate::{
-    agent::{NodeMode, healing},
-    diagnosis::incidents::{Cause, Incident},
-};
+use crate::agent::{healing, mode::NodeMode};
 
 /// The causes of the alert `NeighsteerNodeAtRisk`.
 const CRITICAL_CAUSES: [Cause; 12] = [

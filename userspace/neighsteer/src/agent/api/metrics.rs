@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt, fs};
 
 use neighsteer_contract::need::Answer;
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_ovn::mirroring::shared_lookup::State;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _, text::encode},
@@ -15,8 +15,7 @@ use prometheus_client::{
 };
 
 use super::agent_status::AgentStatus;
-use crate::agent::bindings::resolvers;
-use crate::agent::healing;
+use crate::agent::{bindings::resolvers, healing};
 
 /// The declaration of one metric.
 #[derive(Clone, Copy, Debug)]

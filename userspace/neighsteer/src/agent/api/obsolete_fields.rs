@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_ovn::mirroring::mirror::{Histogram, Status};
 use serde::{Serialize, Serializer, ser::Error as _};
 use serde_json::{Value, json};
-
-use crate::mirror::{Histogram, Status};
 
 pub(super) fn groups<S: Serializer>(
     items: &[impl Serialize],

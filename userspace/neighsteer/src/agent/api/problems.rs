@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use crate::{
-    agent::{
-        api::agent_status::AgentStatus,
-        bindings::{node_ips::NodeBindingsStatus, obstacle::Obstacle},
-        healing,
-        steering::BridgeSteering,
-    },
-    mirror::{self, Recipients},
-    ovsdb::LockState,
-    words::count,
+use neighsteer_contract::words::count;
+use neighsteer_ovn::mirroring::mirror::{self, Recipients};
+use neighsteer_ovsdb::lock_state::LockState;
+
+use crate::agent::{
+    api::agent_status::AgentStatus,
+    bindings::{node_ips::NodeBindingsStatus, obstacle::Obstacle},
+    healing,
+    steering::BridgeSteering,
 };
 
 type Problem = neighsteer_contract::status::Problem<String>;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use neighsteer_ovn::diagnosis::incidents::Incident;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
@@ -20,17 +21,14 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    agent::{
-        errors::format_error_chain,
-        messages::{Message, Probe, SETTINGS},
-        process::{
-            lock::{LockError, NodeLock, is_full},
-            systemd::Heartbeat,
-            watchdog::Activity,
-        },
+use crate::agent::{
+    errors::format_error_chain,
+    messages::{Message, Probe, SETTINGS},
+    process::{
+        lock::{LockError, NodeLock, is_full},
+        systemd::Heartbeat,
+        watchdog::Activity,
     },
-    diagnosis::incidents::Incident,
 };
 
 /// Maximum request size.

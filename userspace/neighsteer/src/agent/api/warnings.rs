@@ -5,10 +5,10 @@ use neighsteer_contract::{
     need::{Answer, Need, Step},
     status::shared_lookup_warning,
 };
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_ovn::{mirroring::shared_lookup::State, resolving::scans::RATE};
 
 use super::{agent_status::AgentStatus, health::Finding};
-use crate::{agent::healing, scans::RATE};
+use crate::agent::healing;
 
 fn warning(text: impl Into<String>) -> Finding {
     Finding::new(Kind::Warning, text)

@@ -8,21 +8,27 @@ use std::{
     time::Instant,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    base::time::Now,
+    mirroring::{
+        mirror::{
+            BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
+            Settings, Status, TABLE,
+        },
+        writer::FailureKind,
+    },
+};
+use neighsteer_ovsdb::{
+    cache::Change, client::Client, error::TransactError, lock::Lock, lock_state::LockState,
+    wire::outcome::ErrorKind,
+};
+
 use super::obstacle::WriteHealth;
-use crate::{
-    agent::{
-        clock::Clock,
-        db::transact::{self, TableWriter},
-        errors::format_error_chain,
-    },
-    ids::Mac,
-    mirror::{
-        BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
-        Settings, Status, TABLE,
-    },
-    ovsdb::{Change, Client, ErrorKind, Lock, LockState, TransactError},
-    time::Now,
-    writer::FailureKind,
+use crate::agent::{
+    clock::Clock,
+    db::transact::{self, TableWriter},
+    errors::format_error_chain,
 };
 
 /// A completed mirror transaction or a change in the southbound lock state.

@@ -11,7 +11,21 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::neighbours::Event;
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    mirroring::statics::{
+        self, BridgeBindings, Confirmations, Mode, NodeMacs, OwnNode, Strategy, StrategyReason,
+        Target, WantedBindings, Warning, northd_version, own_node, rows_wanted,
+    },
+    model::{
+        gateway::Gateway,
+        nodes::Inventory,
+        topology::{BridgeGroup, Topology},
+    },
+    neighbours::Event,
+};
+use neighsteer_ovsdb::lock_state::LockState;
+use neighsteer_sources::feed::{NodeFeed, SourceEnded, SourceStatus};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -19,27 +33,15 @@ use super::static_rows::{
     InheritedRows, StaticRows,
     survey::{self, Survey},
 };
-use crate::{
-    agent::{
-        clock::{Clock, MAX_CLOCK_LAG_MS},
-        config::{Config, Connection, NodeConfig},
-        db::{connect::Databases, locks::lock_name},
-        errors::format_error_chain,
-        mode::NodeMode,
-        model::Model,
-        state::StateFile,
-        tasks::{or_pending, propagate_panic},
-    },
-    gateway::Gateway,
-    ids::Mac,
-    nodes::Inventory,
-    ovsdb::LockState,
-    sources::{self, NodeFeed, SourceEnded, SourceStatus},
-    statics::{
-        self, BridgeBindings, Confirmations, Mode, NodeMacs, OwnNode, Strategy, StrategyReason,
-        Target, WantedBindings, Warning, northd_version, own_node, rows_wanted,
-    },
-    topology::{BridgeGroup, Topology},
+use crate::agent::{
+    clock::{Clock, MAX_CLOCK_LAG_MS},
+    config::{Config, Connection, NodeConfig},
+    db::{connect::Databases, locks::lock_name},
+    errors::format_error_chain,
+    mode::NodeMode,
+    model::Model,
+    state::StateFile,
+    tasks::{or_pending, propagate_panic},
 };
 
 /// Maximum number of new node warnings to log at once. The full list is available in `status`.
@@ -111,7 +113,7 @@ pub struct NodeBindingsStatus {
     pub source: Option<SourceStatus>,
     /// Whether followers use static bindings for node IPs or resolve them dynamically. `None` until
     /// the Node objects have been read.
-    #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
+    #[serde(deserialize_with = "neighsteer_ovn::base::lenient::or_default")]
     pub strategy: Option<Strategy>,
     /// Why this strategy was chosen.
     pub why: Option<String>,
@@ -124,7 +126,7 @@ pub struct NodeBindingsStatus {
     pub withdraws: bool,
     /// State of the northbound static binding lock for this chassis. `Unknown` until the lock is
     /// requested.
-    #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
+    #[serde(deserialize_with = "neighsteer_ovn::base::lenient::or_default")]
     pub lock: LockState,
     /// The northbound `Static_MAC_Binding` rows.
     pub static_rows: statics::Status,
@@ -145,7 +147,11 @@ impl NodeBindings {
         inherited: InheritedRows,
     ) -> anyhow::Result<Self> {
         let nodes = config.nodes.clone();
-        let feed = nodes.source.clone().map(sources::start).transpose()?;
+        let feed = nodes
+            .source
+            .clone()
+            .map(neighsteer_sources::start)
+            .transpose()?;
         let client = databases.northbound.client.clone();
         let lock = lock_name("static", &databases.chassis);
         let settings = nodes.settings.clone();

@@ -8,24 +8,25 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_common::backoff::Backoff;
+use neighsteer_common::{backoff::Backoff, ids::Mac};
+use neighsteer_openflow::{
+    error::SwitchError, rewrite::RewriteTable, rewrite_flow::RewriteFlow, switch::Switch,
+};
+use neighsteer_ovn::{
+    model::{gateway::known_macs::Bindings, routes::Routing, topology::BridgeGroup},
+    steering::redirect::{self, Event, Redirects, Status},
+};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{
-    agent::{
-        clock::Clock,
-        errors::format_error_chain,
-        tasks::{or_pending, propagate_panic},
-        write_rate::WriteRate,
-    },
-    ids::Mac,
-    openflow::{RewriteFlow, RewriteTable, Switch, SwitchError},
-    redirect::{self, Bindings, Event, Redirects, Routing, Status},
-    topology::BridgeGroup,
+use crate::agent::{
+    clock::Clock,
+    errors::format_error_chain,
+    tasks::{or_pending, propagate_panic},
+    write_rate::WriteRate,
 };
 
 const RENEW_INTERVAL: Duration = Duration::from_millis(redirect::RENEW_MS);

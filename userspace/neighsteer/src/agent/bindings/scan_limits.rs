@@ -11,24 +11,23 @@ use std::{
 };
 
 use neighsteer_common::backoff::Backoff;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{
+    model::{masquerade::Masquerade, topology::Topology},
+    resolving::scans::{RATE, Routers, Scanners, next_hop_requests, policy},
+};
+use neighsteer_ovsdb::value::Uuid;
 use tokio::{
     sync::watch,
     task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, interval, sleep},
 };
 
-use crate::{
-    agent::{
-        config::{Config, Connection},
-        db::oneshot,
-        errors::format_error_chain,
-        tasks::or_pending,
-    },
-    openflow::Switch,
-    ovsdb::Uuid,
-    scans::{RATE, Routers, Scanners, next_hop_requests, policy},
-    statics::Masquerade,
-    topology::Topology,
+use crate::agent::{
+    config::{Config, Connection},
+    db::oneshot,
+    errors::format_error_chain,
+    tasks::or_pending,
 };
 
 /// Maximum number of read-modify-write rounds before [`write_limits`] gives up.

@@ -6,7 +6,11 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use crate::ovsdb::{Clause, Client, MonitorCondition, NotMonitored};
+use neighsteer_ovsdb::{
+    client::Client,
+    error::NotMonitored,
+    wire::{condition::Clause, monitor::MonitorCondition},
+};
 
 /// The values of `logical_port` for which one table's rows are monitored.
 #[derive(Debug)]

@@ -5,31 +5,38 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use neighsteer_common::backoff::Backoff;
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING},
+        statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},
+    },
+    model::{
+        constants::SYSTEM_ID_KEY,
+        routes::Routing,
+        rows::{self, StringMap, monitored::Database},
+    },
+};
+use neighsteer_ovsdb::{
+    cache::Change,
+    client::{Client, Monitor},
+    error::SessionError,
+    options::Options,
+    pending::{Batch, Event},
+    remote::Remote,
+    tls::TlsFiles,
+    wire::monitor::{MonitorCondition, MonitorRequest, TableRequest},
+};
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
 };
 
-use crate::{
-    agent::{
-        config::{Connection, with_alternative_sockets},
-        errors::format_error_chain,
-    },
-    ovsdb::{
-        self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
-        Remote, SessionError, TableRequest, TlsFiles,
-    },
-    redirect::Routing,
-    rows::{self, Database, StringMap},
-};
-pub use crate::{
-    mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING},
-    statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},
+use crate::agent::{
+    config::{Connection, with_alternative_sockets},
+    errors::format_error_chain,
 };
 
 /// Builds the monitor request for a database, excluding the MAC binding tables.
-pub use crate::rows::monitored as request;
 
 /// If connecting takes longer than this, start watching the Open_vSwitch row in case the chassis
 /// IDs change.
@@ -114,7 +121,7 @@ impl MonitoredDatabase {
         Self::start(
             database,
             remotes,
-            rows::monitored(database, no_chassis),
+            rows::monitored::monitored(database, no_chassis),
             tls,
             is_writer,
         )
@@ -264,7 +271,7 @@ async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::
 
 /// Returns `true` if reconnecting is unlikely to fix `error`.
 fn is_fatal(error: &SessionError, wait_for_server: bool) -> bool {
-    use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
+    use neighsteer_ovsdb::remote::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
     match error {
         SessionError::Connect(SocketMissing { .. }) => !wait_for_server,
         SessionError::Refused { error, .. } if error.error == "unknown database" => {
@@ -370,8 +377,9 @@ impl Databases {
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let database = Database::Northbound;
         let northbound_remotes = connection.northbound.clone();
-        let tables = Routing::add_northbound_tables(rows::monitored(database, &chassis.name))
-            .table(no_rows(statics));
+        let tables =
+            Routing::add_northbound_tables(rows::monitored::monitored(database, &chassis.name))
+                .table(no_rows(statics));
         let mut northbound = MonitoredDatabase::start(
             database,
             northbound_remotes,
@@ -381,10 +389,12 @@ impl Databases {
         );
 
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
-        let table = rows::Table::DatapathBinding;
+        let table = rows::monitored::Table::DatapathBinding;
         let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
-        let tables =
-            Routing::add_southbound_tables(rows::monitored(Database::Southbound, &chassis.name));
+        let tables = Routing::add_southbound_tables(rows::monitored::monitored(
+            Database::Southbound,
+            &chassis.name,
+        ));
         let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
         let is_writer = is_agent;
         let mut southbound = MonitoredDatabase::start(
@@ -463,7 +473,7 @@ impl Databases {
 fn external_ids(changes: &[Change]) -> Option<StringMap> {
     changes
         .iter()
-        .filter(|change| &*change.table == rows::Table::OpenVSwitch.name())
+        .filter(|change| &*change.table == rows::monitored::Table::OpenVSwitch.name())
         .find_map(|change| change.new.as_ref())?
         .string_map("external_ids")
         .ok()
@@ -471,8 +481,9 @@ fn external_ids(changes: &[Change]) -> Option<StringMap> {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovsdb::value::{Atom, Datum, Row};
+
     use super::*;
-    use crate::ovsdb::{Atom, Datum, Row};
 
     /// Returns a change that sets `ovn-remote` in the Open_vSwitch row; `None` deletes the row.
     fn ovs_row(remote: Option<&str>) -> Change {
@@ -485,8 +496,8 @@ mod tests {
             Row::new(columns.into(), vec![Datum::map(ids)]).unwrap()
         });
         Change {
-            table: rows::Table::OpenVSwitch.name().into(),
-            uuid: ovsdb::Uuid(uuid::Uuid::nil()),
+            table: rows::monitored::Table::OpenVSwitch.name().into(),
+            uuid: Uuid(uuid::Uuid::nil()),
             old: None,
             new,
         }
@@ -499,7 +510,7 @@ mod tests {
             MonitoredDatabase::start(
                 database,
                 remotes,
-                rows::monitored(database, "a"),
+                rows::monitored::monitored(database, "a"),
                 None,
                 is_writer,
             )

@@ -3,13 +3,17 @@
 
 use std::time::Duration;
 
+use neighsteer_ovn::model::rows::monitored::Database;
+use neighsteer_ovsdb::{
+    client::Client,
+    error::TransactError,
+    options::Options,
+    snapshot::{Snapshot, SnapshotError},
+    wire::{monitor::MonitorRequest, operation::Operation},
+};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    agent::config::Connection,
-    ovsdb::{Client, MonitorRequest, Operation, Options, Snapshot, SnapshotError, TransactError},
-    rows::Database,
-};
+use crate::agent::config::Connection;
 
 /// Per-server timeout for reads, and connection timeout for writes.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);

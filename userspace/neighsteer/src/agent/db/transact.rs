@@ -6,17 +6,21 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_ovn::mirroring::writer::{Batch, RowChange};
+use neighsteer_ovsdb::{
+    client::Client,
+    error::TransactError,
+    lock::{Lock, LockNameError},
+    lock_state::LockState,
+    wire::{
+        operation::Operation,
+        outcome::{ErrorKind, OperationResult},
+    },
+};
 use tokio::task::JoinSet;
 
 use super::conditions::CoveredPorts;
-use crate::{
-    agent::tasks::{or_pending, propagate_panic},
-    ovsdb::{
-        Client, ErrorKind, Lock, LockNameError, LockState, Operation, OperationResult,
-        TransactError,
-    },
-    writer::{Batch, RowChange},
-};
+use crate::agent::tasks::{or_pending, propagate_panic};
 
 /// A finished transaction: the owner that sent it, its batch and its result.
 pub(crate) type FinishedBatch<O, W, R> =

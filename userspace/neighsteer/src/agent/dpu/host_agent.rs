@@ -4,25 +4,23 @@
 use std::{fs, sync::Arc};
 
 use anyhow::Context as _;
+use neighsteer_common::{node_addresses::NodeAddresses, policy::Policy};
+use neighsteer_datapath::netlink::{LinkTable, LinkWatch};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::representors::LinkChanges;
-use crate::{
-    agent::{
-        api::{
-            agent_status::AgentStatus,
-            http::{self, why::PassiveWhy},
-            metrics::Samples,
-            socket::{Command, Control},
-        },
-        config::Config,
-        ebpf::attach::{Attachments, InterfacePeer},
-        mode::{HostConfig, ModeError},
-        process::systemd,
+use crate::agent::{
+    api::{
+        agent_status::AgentStatus,
+        http::{self, why::PassiveWhy},
+        metrics::Samples,
+        socket::{Command, Control},
     },
-    datapath::netlink::{LinkTable, LinkWatch},
+    config::Config,
+    ebpf::attach::{Attachments, InterfacePeer},
+    mode::{HostConfig, ModeError},
+    process::systemd,
 };
-use neighsteer_common::{NodeAddresses, Policy};
 
 /// The IPv4 routes of this network namespace.
 const ROUTES: &str = "/proc/thread-self/net/route";
@@ -192,8 +190,10 @@ fn handle_command(
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_common::ids::Mac;
+    use neighsteer_datapath::netlink::Link;
+
     use super::*;
-    use crate::{datapath::netlink::Link, ids::Mac};
 
     /// eth0 and eth1 have usable default routes. eth2's is down, and eth3's has a /1 mask.
     const ROUTES: &str = "\

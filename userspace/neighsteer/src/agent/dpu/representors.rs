@@ -11,18 +11,18 @@ use std::{
     sync::Arc,
 };
 
-use tokio::task::{JoinError, JoinSet};
-
-use super::sysfs;
-use crate::{
-    agent::{
-        mode::{HostConfig, NodeMode},
-        model::Model,
-    },
-    datapath::netlink::LinkTable,
+use neighsteer_datapath::netlink::LinkTable;
+use neighsteer_ovn::model::{
     representor::{PortLookup, Representors},
     rows::Rows,
     topology::{Dpu, is_mapped},
+};
+use tokio::task::{JoinError, JoinSet};
+
+use super::sysfs;
+use crate::agent::{
+    mode::{HostConfig, NodeMode},
+    model::Model,
 };
 
 /// The DPU's view of its host: the representors and the host address.
@@ -260,8 +260,10 @@ impl HostSide {
 mod tests {
     use std::path::Path;
 
+    use neighsteer_datapath::netlink::Link;
+    use neighsteer_ovn::fixtures::Node;
+
     use super::*;
-    use crate::{datapath::netlink::Link, fixtures::Node};
 
     const UNREADABLE_ONLY: bool = false;
     const INCLUDE_PLAIN_INTERFACES: bool = true;

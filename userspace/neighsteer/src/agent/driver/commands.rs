@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use neighsteer_ovn::node_checks::Fault;
+use neighsteer_ovn::{diagnosis::node_checks::Fault, mirroring::statics::northd_version};
 
 use super::Driver;
 use crate::agent::{
@@ -15,7 +15,6 @@ use crate::agent::{
     },
     monitor::AgentView,
 };
-use crate::statics::northd_version;
 
 impl Driver {
     pub(super) fn handle_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use super::Driver;
-use crate::{
-    agent::{dpu::representors, errors::format_error_chain, process::watchdog::Activity},
-    ovsdb::{Batch, Clause, Event, MonitorCondition, Uuid},
-    rows::{Database, Table},
+use neighsteer_ovn::model::rows::monitored::{Database, Table};
+use neighsteer_ovsdb::{
+    pending::{Batch, Event},
+    value::Uuid,
+    wire::{condition::Clause, monitor::MonitorCondition},
 };
+
+use super::Driver;
+use crate::agent::{dpu::representors, errors::format_error_chain, process::watchdog::Activity};
 
 impl Driver {
     pub(super) fn on_database_event(&mut self, database: Database, event: Event) {

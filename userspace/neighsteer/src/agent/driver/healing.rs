@@ -3,23 +3,21 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::{
+    base::time::Millis,
     healing::{Healer, Repair},
+    mirroring::statics::NodeChange,
+    model::rows::monitored::Database,
     neighbours::{Event, Update},
-    resolver::RowEvent,
+    resolving::resolver::RowEvent,
+    steering::stand_down::Steerer,
 };
 
 use super::Driver;
-use crate::{
-    agent::{
-        healing::{HealerInputs, NodeView, State, Status, node_event},
-        monitor::AgentView,
-    },
-    ids::Mac,
-    rows::Database,
-    stand_down::Steerer,
-    statics::NodeChange,
-    time::Millis,
+use crate::agent::{
+    healing::{HealerInputs, NodeView, State, Status, node_event},
+    monitor::AgentView,
 };
 
 /// The most addresses for which the monitor reads the rows of all routers.

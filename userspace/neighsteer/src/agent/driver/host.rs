@@ -1,13 +1,11 @@
 //! Keeps the topology up to date as the host's port and, on a DPU, its address change.
 
 use anyhow::Context as _;
+use neighsteer_datapath::netlink::LinkWatch;
+use neighsteer_ovn::model::topology::{SkipReason, Skipped};
 
 use super::Driver;
-use crate::{
-    agent::dpu::representors::{HostSide, rebuild as rebuild_groups},
-    datapath::netlink::LinkWatch,
-    topology::{SkipReason, Skipped},
-};
+use crate::agent::dpu::representors::{HostSide, rebuild as rebuild_groups};
 
 /// Subscribes to netlink interface events and seeds `host` with the current link table.
 pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {

@@ -15,13 +15,16 @@ mod shared_lookup;
 mod start;
 mod suspension;
 
-pub(crate) use start::run_with;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use neighsteer_datapath::netlink::LinkWatch;
+use neighsteer_ovn::{model::routes::Routing, steering::stand_down::OperatingState};
+use neighsteer_ovsdb::value::Uuid;
+use neighsteer_sources::kubernetes::Reporter;
+pub(crate) use start::run_with;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval, sleep_until},
@@ -46,14 +49,7 @@ use super::{
     state::StateFile,
     steering::{Managers, Statuses, lasting::Losses},
 };
-use crate::{
-    agent::{model::Desired, tasks::or_pending},
-    datapath::netlink::LinkWatch,
-    ovsdb::Uuid,
-    redirect::Routing,
-    sources::Reporter,
-    stand_down::OperatingState,
-};
+use crate::agent::{model::Desired, tasks::or_pending};
 
 /// What is logged about a bridge's group of gateway routers.
 struct GroupSummary {

@@ -1,14 +1,12 @@
 //! Runs the neighbour monitor from the event loop and forwards its results to Kubernetes and the
 //! neighbour tables.
 
+use neighsteer_ovn::{diagnosis::incidents::AgentMode, steering::stand_down::Steerer};
+
 use super::Driver;
-use crate::{
-    agent::{
-        monitor::{AgentView, node_event},
-        process::watchdog::Activity,
-    },
-    diagnosis::incidents::AgentMode,
-    stand_down::Steerer,
+use crate::agent::{
+    monitor::{AgentView, node_event},
+    process::watchdog::Activity,
 };
 
 impl Driver {

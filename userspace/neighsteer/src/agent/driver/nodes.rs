@@ -3,25 +3,25 @@
 
 use std::sync::Arc;
 
-use neighsteer_ovn::neighbours::{Event, Stray};
+use neighsteer_ovn::{
+    mirroring::mirror::GroupMembers,
+    model::topology::BridgeGroup,
+    neighbours::{Event, Stray},
+};
 
 use super::Driver;
-use crate::{
-    agent::{
-        bindings::{
-            node_ips::NodeBindings,
-            static_rows::{
-                InheritedRows,
-                survey::{Survey, read_ovnkube_steering_gates, read_ports_with_marked_rows},
-            },
+use crate::agent::{
+    bindings::{
+        node_ips::NodeBindings,
+        static_rows::{
+            InheritedRows,
+            survey::{Survey, read_ovnkube_steering_gates, read_ports_with_marked_rows},
         },
-        config::Config,
-        errors::format_error_chain,
-        model::Model,
-        state::StateFile,
     },
-    mirror::GroupMembers,
-    topology::BridgeGroup,
+    config::Config,
+    errors::format_error_chain,
+    model::Model,
+    state::StateFile,
 };
 
 impl Driver {

@@ -3,19 +3,21 @@
 
 use std::{sync::Arc, time::Instant};
 
-use super::{Driver, GroupSummaries, GroupSummary, nodes, suspension::SuspendedBridges};
-use crate::{
-    agent::{
-        config::Config,
-        dpu::representors,
-        model::{Desired, Model},
-        state::StateFile,
-        steering::Statuses,
+use neighsteer_ovn::{
+    mirroring::{mirror::Mode, statics::northd_version},
+    steering::{
+        plan::Gates,
+        stand_down::{OperatingState, Steerer},
     },
-    mirror::Mode,
-    plan::Gates,
-    stand_down::{OperatingState, Steerer},
-    statics::northd_version,
+};
+
+use super::{Driver, GroupSummaries, GroupSummary, nodes, suspension::SuspendedBridges};
+use crate::agent::{
+    config::Config,
+    dpu::representors,
+    model::{Desired, Model},
+    state::StateFile,
+    steering::Statuses,
 };
 
 /// Maximum number of skipped objects to log when a bridge loses its group. `status` shows the full

@@ -5,8 +5,10 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::model::gateway::known_macs::Bindings;
+
 use super::Driver;
-use crate::{ids::Mac, redirect::Bindings};
 
 impl Driver {
     /// Enables redirects, if configured, on the bridges that this agent steers and mirrors, and

@@ -5,13 +5,11 @@
 
 use std::time::Duration;
 
+use neighsteer_ovn::mirroring::mirror::{BindingRow, TABLE as MAC_BINDING_TABLE};
+use neighsteer_ovsdb::{cache::Change, pending::Event as DatabaseEvent};
 use tokio::time::{Instant, timeout_at};
 
 use super::Driver;
-use crate::{
-    mirror::{BindingRow, TABLE as MAC_BINDING_TABLE},
-    ovsdb::{Change, Event as DatabaseEvent},
-};
 
 /// The longest wait for a report.
 const MAX_WAIT: Duration = Duration::from_millis(200);

@@ -7,16 +7,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use neighsteer_ovn::{
+    mirroring::mirror::{BindingRow, TABLE as MAC_BINDING_TABLE},
     neighbours::Event,
-    resolver::{Report, RowEvent},
+    resolving::resolver::{Report, RowEvent},
 };
+use neighsteer_ovsdb::cache::Change;
 
 use super::Driver;
-use crate::{
-    agent::bindings::{mirrors::Mirrors, resolvers::ResolverEvent},
-    mirror::{BindingRow, TABLE as MAC_BINDING_TABLE},
-    ovsdb::Change,
-};
+use crate::agent::bindings::{mirrors::Mirrors, resolvers::ResolverEvent};
 
 impl Driver {
     pub(super) fn on_resolver_event(&mut self, event: ResolverEvent) {

@@ -7,10 +7,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::shared_lookup::{self, State, Status};
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::Mirror,
+        shared_lookup::{self, State, Status},
+    },
+    model::topology::BridgeGroup,
+};
 
 use super::Driver;
-use crate::{agent::monitor::switch::integration_bridge, mirror::Mirror, topology::BridgeGroup};
+use crate::agent::monitor::switch::integration_bridge;
 
 impl Driver {
     fn groups_with_followers(&self) -> impl Iterator<Item = &BridgeGroup> {

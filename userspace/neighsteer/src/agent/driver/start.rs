@@ -8,6 +8,10 @@ use std::{
 };
 
 use anyhow::Context as _;
+use neighsteer_datapath::netlink::LinkWatch;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{model::routes::Routing, steering::plan::Install};
+use neighsteer_sources::kubernetes::EgressIpReader;
 use tokio::{sync::watch, time::sleep};
 
 use super::{
@@ -16,42 +20,35 @@ use super::{
     report_order::WaitBudget,
     suspension::{HealthChecks, SuspendedBridges},
 };
-use crate::{
-    agent::{
-        api::{
-            agent_status::DatabaseStatus,
-            http::{self, why::PassiveWhy},
-            socket::Control,
-        },
-        bindings::{
-            mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-            scan_limits::ScanLimiter, shared_lookup::SharedLookup, static_rows::InheritedRows,
-        },
-        clock::Clock,
-        config::Config,
-        db::{connect::Databases, locks::lock_name},
-        dpu::{
-            host_agent,
-            representors::{self, HostSide},
-        },
-        ebpf::{attach::Attachments, drop_support::warn_if_cannot_drop},
-        healing::{Healers, RepairLog},
-        host_ports::{self, HostPortWatch},
-        mode::NodeMode,
-        model::Model,
-        monitor::NeighbourMonitor,
-        process::{systemd, task_thread::TaskThread},
-        state::StateFile,
-        steering::{
-            Managers, Statuses, Steering, lasting::Losses,
-            reconcile::reject_complete_flows_on_managed_bridges, stop::release_bridges,
-        },
+use crate::agent::{
+    api::{
+        agent_status::DatabaseStatus,
+        http::{self, why::PassiveWhy},
+        socket::Control,
     },
-    datapath::netlink::LinkWatch,
-    openflow::Switch,
-    plan::Install,
-    redirect::Routing,
-    sources,
+    bindings::{
+        mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
+        scan_limits::ScanLimiter, shared_lookup::SharedLookup, static_rows::InheritedRows,
+    },
+    clock::Clock,
+    config::Config,
+    db::{connect::Databases, locks::lock_name},
+    dpu::{
+        host_agent,
+        representors::{self, HostSide},
+    },
+    ebpf::{attach::Attachments, drop_support::warn_if_cannot_drop},
+    healing::{Healers, RepairLog},
+    host_ports::{self, HostPortWatch},
+    mode::NodeMode,
+    model::Model,
+    monitor::NeighbourMonitor,
+    process::{systemd, task_thread::TaskThread},
+    state::StateFile,
+    steering::{
+        Managers, Statuses, Steering, lasting::Losses,
+        reconcile::reject_complete_flows_on_managed_bridges, stop::release_bridges,
+    },
 };
 
 /// How long startup may continue after SIGTERM. The Helm chart allows a 10 s grace period, and
@@ -211,7 +208,7 @@ pub(crate) async fn run_with(
     let resolvers = Resolvers::start(&switch).context("cannot start the resolver's thread")?;
     let redirector = Redirector::new(&switch, clock.clone());
     let egress_ips = match &config.nodes.source {
-        Some(source) => sources::EgressIpReader::new(source)?,
+        Some(source) => EgressIpReader::new(source)?,
         None => None,
     };
     let healers = Healers::new(
@@ -250,7 +247,7 @@ pub(crate) async fn run_with(
     };
     let monitor = NeighbourMonitor::from_config(&config, clock.clone());
     let event_reporter = match &config.nodes.source {
-        Some(source) => sources::reporter(source)?,
+        Some(source) => neighsteer_sources::reporter(source)?,
         None => None,
     };
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();

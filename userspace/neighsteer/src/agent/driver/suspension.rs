@@ -7,19 +7,18 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::stand_down::OperatingState;
+use neighsteer_common::ids::OfPort;
+use neighsteer_ovn::{
+    model::{rows::monitored::Database, topology::BridgeGroup},
+    steering::stand_down::OperatingState,
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, interval},
 };
 
 use super::Driver;
-use crate::{
-    agent::{bindings::obstacle::Obstacle, db::transact::Heartbeat, tasks::propagate_panic},
-    ids::OfPort,
-    rows::Database,
-    topology::BridgeGroup,
-};
+use crate::agent::{bindings::obstacle::Obstacle, db::transact::Heartbeat, tasks::propagate_panic};
 
 /// Maps each suspended bridge to the reason for its suspension.
 pub(super) type SuspendedBridges = BTreeMap<Arc<str>, Obstacle>;

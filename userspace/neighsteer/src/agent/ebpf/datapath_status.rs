@@ -1,12 +1,10 @@
 //! Per-interface eBPF program state, as reported by `neighsteer status`.
 
-use neighsteer_ovn::lenient::or_default;
+use neighsteer_datapath::hook::Mode;
+use neighsteer_ovn::base::lenient::or_default;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    agent::static_str::{self, StaticStr},
-    datapath::Mode,
-};
+use crate::agent::static_str::{self, StaticStr};
 
 /// The state of the eBPF program on one interface.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,12 +1,10 @@
 //! Detects bridges where `--validate drop` has no effect because frames bypass the eBPF program.
 
-use neighsteer_common::Validate;
+use neighsteer_common::check::Validate;
+use neighsteer_datapath::hook::Hook;
+use neighsteer_ovn::model::topology::{BridgeGroup, UplinkPath};
 
-use crate::{
-    agent::{config::Config, model::Model},
-    datapath::Hook,
-    topology::{BridgeGroup, UplinkPath},
-};
+use crate::agent::{config::Config, model::Model};
 
 /// Explains why invalid frames still reach a group's bridge despite `--validate drop`. Returns
 /// `None` if dropping works or is disabled.

@@ -2,11 +2,8 @@
 //! answer does not depend on whether the program is attached yet.
 
 use neighsteer_contract::need::NoEvidence;
-
-use crate::{
-    datapath::Hook,
-    topology::{BridgeGroup, Topology},
-};
+use neighsteer_datapath::hook::Hook;
+use neighsteer_ovn::model::topology::{BridgeGroup, Topology};
 
 /// Returns why a program at `hook` cannot tell whether the traffic of the group's uplink is
 /// answered, or `None` if it can.

@@ -5,15 +5,16 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::healing::drops_announcements;
+use neighsteer_openflow::{
+    matching::{Match, Protocol},
+    switch::Switch,
+};
+use neighsteer_ovn::{
+    base::time::Millis, healing::drops_announcements, model::topology::BridgeGroup,
+};
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
 
-use crate::{
-    agent::{clock::Clock, errors::format_error_chain},
-    openflow::{Match, Protocol, Switch},
-    time::Millis,
-    topology::BridgeGroup,
-};
+use crate::agent::{clock::Clock, errors::format_error_chain};
 
 /// The shortest pause after reading the flows.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -13,10 +13,15 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_common::peers::SUMMARY_MAC;
-use neighsteer_datapath::netlink::{WatchedNeighbour, watch_neighbours};
+use neighsteer_common::{ids::Mac, peers::SUMMARY_MAC};
+use neighsteer_datapath::{
+    netlink::{WatchedNeighbour, watch_neighbours},
+    paths::{PathReport, Paths},
+};
 use neighsteer_ovn::{
+    base::time::Millis,
     healing::Peers,
+    model::topology::BridgeGroup,
     neighbours::{NeighbourTable, Path, Traffic},
 };
 use tokio::{
@@ -26,17 +31,11 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
-    agent::{
-        clock::Clock,
-        ebpf::attach::{Attachments, PathMaps},
-        errors::format_error_chain,
-        monitor::kernel::host_interface,
-    },
-    datapath::paths::{PathReport, Paths},
-    ids::Mac,
-    time::Millis,
-    topology::BridgeGroup,
+use crate::agent::{
+    clock::Clock,
+    ebpf::attach::{Attachments, PathMaps},
+    errors::format_error_chain,
+    monitor::kernel::host_interface,
 };
 
 type HostEntries = BTreeMap<IpAddr, WatchedNeighbour>;

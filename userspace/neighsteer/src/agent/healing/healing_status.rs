@@ -2,13 +2,12 @@
 
 use std::fmt;
 
+use neighsteer_contract::words::count;
 use neighsteer_ovn::{
+    base::lenient::or_default,
     healing::{Frame, Repair, SilentEgressIp},
-    lenient::or_default,
 };
 use serde::{Deserialize, Serialize};
-
-use crate::words::count;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

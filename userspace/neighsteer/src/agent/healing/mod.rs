@@ -18,10 +18,16 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::paths::PathReport;
+use neighsteer_openflow::switch::Switch;
 use neighsteer_ovn::{
+    base::time::Millis,
     healing::{ForeignSource, Healer, Repair, SendResult},
+    model::topology::BridgeGroup,
     neighbours::{Event, NeighbourTable, Path, Traffic, Update},
 };
+use neighsteer_sources::kubernetes::EgressIpReader;
 use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
 
 use self::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership, sender::PacketOuts};
@@ -34,10 +40,6 @@ use super::{
     clock::Clock,
     ebpf::attach::Attachments,
     tasks::{or_pending, propagate_panic},
-};
-use crate::{
-    datapath::paths::PathReport, ids::Mac, openflow::Switch, sources::EgressIpReader, time::Millis,
-    topology::BridgeGroup,
 };
 
 /// Minimum interval between reads of an uplink's reports, so that a flood cannot monopolise the

@@ -7,23 +7,20 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
 use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::evidence::Bindings,
     healing::{Assignment, Node, Peers},
+    mirroring::mirror::Mirror,
+    model::{routes::Routing, topology::BridgeGroup},
     neighbours::{Announcement, OtherClaim, Path, StaticBinding, Traffic, View},
 };
 
 use super::{drop_flow::DropFlow, evidence::Evidence, ownership::Ownership};
-use crate::{
-    agent::{
-        bindings::node_ips::NodeBindings,
-        monitor::{AgentView, NeighbourMonitor},
-    },
-    diagnosis::incidents::Bindings,
-    ids::{Mac, OfPort},
-    mirror::Mirror,
-    redirect::Routing,
-    time::Millis,
-    topology::BridgeGroup,
+use crate::agent::{
+    bindings::node_ips::NodeBindings,
+    monitor::{AgentView, NeighbourMonitor},
 };
 
 /// The parts of the agent that a bridge's healer reads.

@@ -9,21 +9,20 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::healing::{Assignment, Assignments, ObjectNames, ObjectQuery};
+use neighsteer_openflow::{error::SwitchError, matching::Match, switch::Switch};
+use neighsteer_ovn::{
+    base::time::Millis,
+    healing::{Assignment, Assignments, ObjectNames, ObjectQuery},
+    model::{routes::Routing, topology::BridgeGroup},
+};
+use neighsteer_sources::kubernetes::EgressIpReader;
 use tokio::{
     sync::mpsc,
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::{
-    agent::{clock::Clock, errors::format_error_chain},
-    openflow::{Match, Switch, SwitchError},
-    redirect::Routing,
-    sources::EgressIpReader,
-    time::Millis,
-    topology::BridgeGroup,
-};
+use crate::agent::{clock::Clock, errors::format_error_chain};
 
 /// The limit on all requests. The burst lets each address of a large node move at once.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,8 +6,7 @@ use std::{
 };
 
 use neighsteer_ovn::healing::Repair;
-
-use crate::sources::NodeEvent;
+use neighsteer_sources::kubernetes::NodeEvent;
 
 /// Rate limit for Kubernetes events, since every node in the cluster may be healing the same hosts.
 const MAX_EVENTS_PER_MINUTE: usize = 10;

@@ -2,13 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use neighsteer_openflow::{error::SwitchError, ids::Port, switch::Switch, watch::FrameWatch};
 use neighsteer_ovn::healing::{SendResult, Via};
 use tokio::{sync::mpsc, time::timeout};
 
-use crate::{
-    agent::errors::format_error_chain,
-    openflow::{FrameWatch, Port, Switch, SwitchError},
-};
+use crate::agent::errors::format_error_chain;
 
 /// OpenFlow controller ID for this connection. No flow uses it, so we never receive packet-ins.
 const CONTROLLER_ID: u16 = 0x6e7f;

@@ -7,24 +7,25 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::node_checks::Urgency;
+use neighsteer_common::{abi::Direction, ids::Mac};
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
+    diagnosis::{
+        evidence::{
+            Attempts, Bindings, BlindSpot, Destinations, FdbHistory, HostTraffic, NeighborTable,
+            OwnAddresses, RequestTable, SenderCounts, UplinkCounts,
+        },
+        incidents::{AgentMode, BindingGrowth, Carrier},
+        node_checks::Urgency,
+    },
+    model::{
+        gateway::Gateway, nodes::Inventory, routes::NextHops, rows::Rows, topology::BridgeGroup,
+    },
+};
 
 use super::{
     counters::{BridgeReading, InterfaceCounts, sender_counts},
     frame_log::EventLog,
-};
-use crate::{
-    datapath::Direction,
-    diagnosis::incidents::{
-        AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, FdbHistory,
-        HostTraffic, NeighborTable, OwnAddresses, RequestTable, SenderCounts, UplinkCounts,
-    },
-    gateway::{Gateway, NextHops},
-    ids::Mac,
-    nodes::Inventory,
-    rows::Rows,
-    time::{Millis, Now},
-    topology::BridgeGroup,
 };
 
 /// Maximum number of rate samples to keep, which covers one hour of readings.

@@ -8,16 +8,24 @@ use std::{
     sync::Arc,
 };
 
-use super::{host_interfaces::Host, kernel};
-use crate::{
-    datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
-    diagnosis::incidents::{
-        Attempts, Destination, HostInterfaces, KernelTableUse, LinkState, RequestCounts,
-        SenderCounts, VlanAddress,
-    },
-    ids::Mac,
-    time::Millis,
+use neighsteer_common::{abi::Direction, ids::Mac};
+use neighsteer_datapath::{
+    error::DatapathError,
+    events::Event,
+    netlink,
+    read::{self, Checks, Counter, Sender},
 };
+use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::{
+        evidence::{
+            Attempts, Destination, HostInterfaces, RequestCounts, SenderCounts, VlanAddress,
+        },
+        incidents::{KernelTableUse, LinkState},
+    },
+};
+
+use super::{host_interfaces::Host, kernel};
 
 /// One reading of the eBPF maps and the kernel's neighbour tables, for all bridges.
 #[derive(Debug)]
@@ -219,10 +227,10 @@ fn read_bridge(interfaces: Interfaces, netlink: NetlinkReading, bpffs: &Path) ->
 
 fn read_interface(interface: &str, bpffs: &Path) -> Result<InterfaceCounts, DatapathError> {
     Ok(InterfaceCounts {
-        senders: datapath::senders(interface, bpffs)?,
-        events: datapath::events(interface, bpffs)?,
-        counters: datapath::counters(interface, bpffs)?,
-        checks: datapath::checks(interface, bpffs)?,
+        senders: read::senders(interface, bpffs)?,
+        events: neighsteer_datapath::events::events(interface, bpffs)?,
+        counters: read::counters(interface, bpffs)?,
+        checks: read::checks(interface, bpffs)?,
     })
 }
 
@@ -262,7 +270,7 @@ fn read_links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> 
 }
 
 fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
-    let entries = datapath::destinations(uplink, bpffs).inspect_err(
+    let entries = neighsteer_datapath::attempts::destinations(uplink, bpffs).inspect_err(
         |error| tracing::debug!(interface = uplink, %error, "cannot read the connection attempts"),
     );
     let destinations = entries.ok()?.into_iter().map(|entry| {

@@ -8,14 +8,12 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::node_checks::{Daemon, DaemonState};
+use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlError, UnixCtlSession};
+use neighsteer_ovn::diagnosis::node_checks::{Daemon, DaemonState};
+use neighsteer_ovsdb::remote::Remote;
 use tokio::task::JoinSet;
 
-use crate::{
-    agent::config::{Connection, OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
-    openflow::unixctl::{UnixCtl, UnixCtlError, UnixCtlSession},
-    ovsdb::Remote,
-};
+use crate::agent::config::{Connection, OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES};
 
 /// Returns the directories to search for OVN control sockets: wherever the OVN database sockets
 /// are, plus the Open vSwitch run directory.

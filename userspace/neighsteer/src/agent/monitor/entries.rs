@@ -1,7 +1,11 @@
 //! Builds the neighbour list returned by the agent's API.
 
+use neighsteer_ovn::diagnosis::{
+    evidence::{Bindings, IpTraffic},
+    incidents::{ListedNeighbour, Record},
+};
+
 use super::{AgentView, NeighbourMonitor, ReadPath};
-use crate::diagnosis::incidents::{Bindings, IpTraffic, ListedNeighbour, Record};
 
 /// Everything the agent has recorded about a neighbour.
 #[derive(Debug)]

@@ -6,21 +6,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::node_checks::{Input, Read, Unchecked};
+use neighsteer_datapath::hook::Hook;
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
+    diagnosis::{
+        evidence::{Bindings, BlindSpot, IpTraffic},
+        incidents::{Diagnosis, Finding, Incident, RowCounts},
+        node_checks::{Input, Read, Unchecked},
+    },
+    steering::plan::ServiceScope,
+};
 
 use super::{
     AgentView, NeighbourMonitor, ReadPath, Reading, bindings, bridge::ReadingTime,
     counters::millis_from_ns, services,
 };
-use crate::{
-    agent::bindings::node_ips::NodeBindings,
-    datapath::Hook,
-    diagnosis::incidents::{
-        Bindings, BlindSpot, Diagnosis, Finding, Incident, IpTraffic, RowCounts,
-    },
-    plan::ServiceScope,
-    time::{Millis, Now},
-};
+use crate::agent::bindings::node_ips::NodeBindings;
 
 impl NeighbourMonitor {
     /// Applies the counters, and updates the incidents. Returns those that started or ended, within

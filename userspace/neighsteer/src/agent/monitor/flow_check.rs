@@ -8,18 +8,20 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::Load;
-use neighsteer_ovn::node_checks::{
-    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, has_manager_synced,
-    load as bridge_load, port_faults,
+use neighsteer_openflow::{
+    flow::InstalledFlow, ids::Cookie, matching::Match, switch::Switch, unixctl::UnixCtl,
+};
+use neighsteer_ovn::diagnosis::{
+    audit::FollowerNoFlood,
+    node_checks::{
+        Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches,
+        has_manager_synced, load as bridge_load, port_faults,
+    },
 };
 use tokio::task::JoinSet;
 
 use super::resubmits::{MissedRouters, trace_node_requests, trace_probes, trace_single_replies};
-use crate::{
-    agent::errors::format_error_chain,
-    audit::FollowerNoFlood,
-    openflow::{Cookie, InstalledFlow, Match, Switch, unixctl::UnixCtl},
-};
+use crate::agent::errors::format_error_chain;
 
 /// Resubmit budget per round; no new trace starts once it is spent. This is enough to trace all
 /// sample frames on a steered bridge, but only one or two that a small fan-out copies.

@@ -3,15 +3,15 @@
 
 use std::{collections::VecDeque, ops::Deref, sync::Arc};
 
-use neighsteer_ovn::healing::Repair;
+use neighsteer_datapath::events::Event;
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
+    healing::Repair,
+    steering::redirect,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    agent::static_str::{self, StaticStr},
-    datapath::Event,
-    redirect,
-    time::{Millis, Now},
-};
+use crate::agent::static_str::{self, StaticStr};
 
 /// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
@@ -171,7 +171,11 @@ fn frame_as_hex(event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use neighsteer_common::{Decision, Kind, Notes, OuterTag, Verdict, abi::Direction};
+    use neighsteer_common::{
+        abi::Direction,
+        frame::OuterTag,
+        verdict::{Decision, Kind, Notes, Verdict},
+    };
 
     use super::*;
 

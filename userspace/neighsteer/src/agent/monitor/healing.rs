@@ -7,19 +7,20 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::{
+        evidence::{Bindings, VlanAddress},
+        incidents::{Cause, Finding},
+    },
     healing::{ForeignSource, Repair},
+    model::topology::BridgeGroup,
     neighbours::{Announcement, MISSED_ANNOUNCEMENT_MS, OtherClaim},
 };
 
 use super::{
     AgentView, NeighbourMonitor, bindings, frame_log::LoggedEvent, southbound::Southbound,
-};
-use crate::{
-    diagnosis::incidents::{Bindings, Cause, Finding, VlanAddress},
-    ids::Mac,
-    time::Millis,
-    topology::BridgeGroup,
 };
 
 /// How long healing may keep a finding from opening an incident. This covers a repair, and the time

@@ -3,17 +3,16 @@
 
 use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::netlink;
+use neighsteer_ovn::{
+    diagnosis::evidence::{ArpResponder, HostInterfaces, HostLinks},
+    model::prefix::Prefix,
+};
 use nix::{
     ifaddrs::getifaddrs,
     net::if_::{InterfaceFlags, if_nametoindex},
     sys::socket::SockaddrStorage,
-};
-
-use crate::{
-    datapath::netlink,
-    diagnosis::incidents::{ArpResponder, HostInterfaces, HostLinks},
-    ids::Mac,
-    topology::Prefix,
 };
 
 #[derive(Debug, Default)]

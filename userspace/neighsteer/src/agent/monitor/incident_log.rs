@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::{
+use neighsteer_ovn::{
+    base::time::Millis,
     diagnosis::incidents::{Cause, Incident},
-    one_line::on_one_line,
-    sources::NodeEvent,
-    time::Millis,
 };
+use neighsteer_sources::kubernetes::NodeEvent;
+
+use crate::one_line::on_one_line;
 
 /// Per-cause limit on open and close reports, since a tenant can trigger a large number of
 /// incidents.

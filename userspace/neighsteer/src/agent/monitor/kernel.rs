@@ -2,14 +2,17 @@
 
 use std::{collections::BTreeMap, fs, net::IpAddr};
 
+use neighsteer_datapath::netlink::{neighbour_tables, neighbours};
+use neighsteer_ovn::{
+    diagnosis::{
+        evidence::HostLinks,
+        incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
+    },
+    model::topology::BridgeGroup,
+};
 use nix::{net::if_::if_indextoname, sys::socket::AddressFamily};
 
 use super::host_interfaces::Host;
-use crate::{
-    datapath::netlink::{neighbour_tables, neighbours},
-    diagnosis::incidents::{BusiestInterface, HostEntries, HostLinks, KernelTable, KernelTableUse},
-    topology::BridgeGroup,
-};
 
 /// How the kernel identifies one IP family's neighbour table.
 struct Family {

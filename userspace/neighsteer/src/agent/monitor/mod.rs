@@ -20,7 +20,7 @@ pub(crate) mod resubmits;
 mod samples;
 mod services;
 mod southbound;
-pub(crate) mod switch;
+pub mod switch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,11 +28,29 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::{hook::Hook, read};
 use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::{
+        audit::PortNames,
+        evidence::{Bindings, VlanAddress},
+        incidents::{
+            AgentMode, Evidence, Incident, Incidents, Inspection, MeterHistory, Unrepaired,
+        },
+        node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
+    },
+    model::{
+        routes::Routing,
+        rows::Rows,
+        topology::{BridgeGroup, Topology},
+    },
     neighbours::{Path, Traffic},
-    node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
+    steering::redirect,
 };
+use neighsteer_ovsdb::{pending::Event, remote::Remote, tls::TlsFiles};
 
+pub(crate) use self::incident_log::node_event;
 use self::{
     bridge::{Bridge, Rates},
     counters::millis_from_ns,
@@ -42,33 +60,15 @@ use self::{
     poller::Poller,
     resubmits::MissedRouters,
     southbound::Southbound,
-    switch::DropTotals,
+    switch::{DropTotals, SwitchStats},
 };
 pub use self::{counters::Reading, poller::PollResult};
-pub(crate) use self::{
-    incident_log::node_event,
-    switch::{SwitchStats, fdb_size},
-};
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
     config::Config,
     messages::Probe,
     tasks::or_pending,
-};
-use crate::{
-    audit::PortNames,
-    datapath::{Hook, read},
-    diagnosis::incidents::{
-        AgentMode, Bindings, Evidence, Incident, Incidents, Inspection, MeterHistory, Unrepaired,
-        VlanAddress,
-    },
-    ids::Mac,
-    ovsdb::{Event, Remote, TlsFiles},
-    redirect::{self, Routing},
-    rows::Rows,
-    time::Millis,
-    topology::{BridgeGroup, Topology},
 };
 
 /// If no FDB read succeeds for this long, ovs-vswitchd or the agent is considered stalled. FDBs are
@@ -461,7 +461,11 @@ impl NeighbourMonitor {
     }
 
     /// Records the start or end of a redirect in the event log.
-    pub(crate) fn record_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
+    pub(crate) fn record_redirect(
+        &mut self,
+        bridge: Arc<str>,
+        event: neighsteer_ovn::steering::redirect::Event,
+    ) {
         self.events.record_redirect(bridge, event, self.clock.now());
     }
 

@@ -7,18 +7,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::{Load, Meter, Need, NoEvidence, Observed, Setup};
-use neighsteer_ovn::node_checks::Meters;
+use neighsteer_datapath::hook::Hook;
+use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::{
+        incidents::{Finding, MeterHistory},
+        node_checks::Meters,
+    },
+    model::topology::{BridgeGroup, Topology},
+};
 use tokio::task::JoinSet;
 
-use crate::{
-    agent::{
-        config::Connection, db::oneshot, ebpf::no_evidence::why_no_evidence,
-        errors::format_error_chain,
-    },
-    datapath::Hook,
-    diagnosis::incidents::{Finding, MeterHistory},
-    time::Millis,
-    topology::{BridgeGroup, Topology},
+use crate::agent::{
+    config::Connection, db::oneshot, ebpf::no_evidence::why_no_evidence, errors::format_error_chain,
 };
 
 /// Interval between meter reads. The configured rates almost never change.

@@ -13,10 +13,22 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::node_checks::{
-    Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
-    Resubmits, Subject as CheckedBridge, Traces, Unchecked, Urgency,
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::{
+        incidents::Cause,
+        node_checks::{
+            Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
+            Resubmits, Subject as CheckedBridge, Traces, Unchecked, Urgency,
+        },
+    },
+    model::{
+        rows::Rows,
+        topology::{BridgeGroup, Topology},
+    },
 };
+use neighsteer_ovsdb::remote::Remote;
 use tokio::task::JoinSet;
 
 use super::{
@@ -25,15 +37,7 @@ use super::{
     needs::SteeringNeeds,
     resubmits::MissedRouters,
 };
-use crate::{
-    agent::{clock::Clock, config::Connection},
-    diagnosis::incidents::Cause,
-    openflow::Switch,
-    ovsdb::Remote,
-    rows::Rows,
-    time::Millis,
-    topology::{BridgeGroup, Topology},
-};
+use crate::agent::{clock::Clock, config::Connection};
 
 /// Minimum interval between checks. The monitor's tick effectively rounds this up to 6 s.
 const CHECK_INTERVAL_MS: u64 = 5_000;

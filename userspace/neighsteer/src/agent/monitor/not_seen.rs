@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::node_checks::Input;
+use neighsteer_ovn::{base::time::Millis, diagnosis::node_checks::Input};
 
-use super::{NeighbourMonitor, SwitchStats};
-use crate::time::Millis;
+use super::NeighbourMonitor;
+use crate::agent::monitor::switch::SwitchStats;
 
 impl NeighbourMonitor {
     /// Records, for each bridge, whether its FDB and the meters could be read.

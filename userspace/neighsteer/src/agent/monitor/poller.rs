@@ -3,7 +3,12 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use neighsteer_ovn::node_checks::Read;
+use neighsteer_openflow::meter_reader::MeterReader;
+use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::node_checks::Read,
+    model::{rows::Rows, topology::BridgeGroup},
+};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -16,9 +21,7 @@ use super::{
     services,
     switch::{self, DropTotals, FdbReader, SwitchStats, integration_bridge},
 };
-use crate::{
-    agent::config::Config, openflow::MeterReader, rows::Rows, time::Millis, topology::BridgeGroup,
-};
+use crate::agent::config::Config;
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);

@@ -11,18 +11,18 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_ovn::node_checks::{
-    Cost, FollowerReply, Subject, Traces, node_request_cost, node_requests,
+use neighsteer_openflow::{
+    flow::InstalledFlow, ids::Port, switch::Switch, unixctl::UnixCtlSession,
 };
-
-use crate::{
-    audit::{
-        DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
-        deliveries, probes, unrequested as unrequested_deliveries,
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::{
+            DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind,
+            Translation, deliveries, probes, unrequested as unrequested_deliveries,
+        },
+        node_checks::{Cost, FollowerReply, Subject, Traces, node_request_cost, node_requests},
     },
-    openflow::{InstalledFlow, Port, Switch, unixctl::UnixCtlSession},
-    rows::Rows,
-    topology::BridgeGroup,
+    model::{rows::Rows, topology::BridgeGroup},
 };
 
 /// A source of `ofproto/trace` output: ovs-vswitchd, or a recording in a bundle.

@@ -1,13 +1,11 @@
 //! Exports the monitor's incident, resubmit and frame counts as metrics.
 
+use neighsteer_ovn::{diagnosis::incidents::Cause, model::gateway::Role};
+
 use super::{NeighbourMonitor, bridge::Bridge};
-use crate::{
-    agent::api::{
-        health::{NEXT_HOP_CAUSES, next_hop_fails},
-        metrics::{self, Samples},
-    },
-    diagnosis::incidents::Cause,
-    gateway::Role,
+use crate::agent::api::{
+    health::{NEXT_HOP_CAUSES, next_hop_fails},
+    metrics::{self, Samples},
 };
 
 impl NeighbourMonitor {

@@ -7,10 +7,11 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::node_checks::Cost;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{diagnosis::node_checks::Cost, steering::plan::ServiceScope};
 
 use super::flow_check::dump;
-use crate::{agent::errors::format_error_chain, openflow::Switch, plan::ServiceScope};
+use crate::agent::errors::format_error_chain;
 
 /// The flows to dump for each bridge. A node can have thousands of services, so only bridges with
 /// unanswered requests are included.

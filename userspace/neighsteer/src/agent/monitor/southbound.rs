@@ -13,20 +13,23 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovn::{
+    base::time::Millis,
+    diagnosis::evidence::BindingTable,
+    mirroring::mirror::{BindingRow, COLUMNS, TABLE},
+    model::{rows::monitored::Database, topology::BridgeGroup},
+};
+use neighsteer_ovsdb::{
+    client::{Client, Monitor},
+    options::Options,
+    pending::Event,
+    remote::Remote,
+    tls::TlsFiles,
+    wire::monitor::{MonitorCondition, MonitorRequest, TableRequest},
+};
 use tokio::task::JoinSet;
 
-use crate::{
-    agent::{db::conditions::CoveredPorts, process::watchdog},
-    diagnosis::incidents::BindingTable,
-    mirror::{BindingRow, COLUMNS, TABLE},
-    ovsdb::{
-        Client, Event, Monitor, MonitorCondition, MonitorRequest, Options, Remote, TableRequest,
-        TlsFiles,
-    },
-    rows::Database,
-    time::Millis,
-    topology::BridgeGroup,
-};
+use crate::agent::{db::conditions::CoveredPorts, process::watchdog};
 
 /// Maximum number of cached rows. If this is exceeded, fewer routers are monitored.
 const MAX_ROWS: usize = 20_000;
@@ -277,11 +280,10 @@ impl RouterBudget {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_common::ids::Mac;
+    use neighsteer_ovsdb::{pending::Batch, value::Uuid};
+
     use super::*;
-    use crate::{
-        ids::Mac,
-        ovsdb::{Batch, Uuid},
-    };
 
     const ALL_ROUTERS: usize = 500;
     const ROUNDS_TO_SETTLE: usize = 10;

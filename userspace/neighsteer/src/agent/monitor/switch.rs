@@ -3,23 +3,24 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
+use neighsteer_openflow::{
+    meter_reader::MeterReader,
+    switch::Switch,
+    unixctl::{FdbEntry, UnixCtl, UnixCtlSession},
+};
 use neighsteer_ovn::{
-    constants::DEFAULT_INTEGRATION_BRIDGE,
-    node_checks::{Cost, Read},
+    diagnosis::{
+        audit::PortNames,
+        evidence::{FdbKey, FdbSnapshot},
+        incidents::MeterDrops,
+        node_checks::{Cost, Read},
+    },
+    model::{constants::DEFAULT_INTEGRATION_BRIDGE, rows::Rows},
 };
 
-use crate::{
-    agent::{
-        config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
-        errors::format_error_chain,
-    },
-    audit::PortNames,
-    diagnosis::incidents::{FdbKey, FdbSnapshot, MeterDrops},
-    openflow::{
-        MeterReader, Switch,
-        unixctl::{FdbEntry, UnixCtl, UnixCtlSession},
-    },
-    rows::Rows,
+use crate::agent::{
+    config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
+    errors::format_error_chain,
 };
 
 /// FDBs with more entries than this are not dumped with `fdb/show`; only their size is read.
@@ -210,7 +211,7 @@ async fn try_read_meters(
         .costs
         .insert(Read::Meters, Cost::for_dump(meters.len()));
     // Ignore the agent's own meters, which belong to the shared lookup.
-    meters.retain(|meter| !neighsteer_ovn::shared_lookup::is_meter(meter.number));
+    meters.retain(|meter| !neighsteer_ovn::mirroring::shared_lookup::is_meter(meter.number));
     snapshot.drop_totals = Some(
         meters
             .iter()

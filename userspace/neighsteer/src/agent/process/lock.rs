@@ -10,13 +10,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use neighsteer_common::plain_file;
 use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg, OFlag},
     unistd::geteuid,
 };
-
-use crate::plain_file;
 
 /// The name of the lock file in a state directory.
 const LOCK_FILE_NAME: &str = "agent.lock";

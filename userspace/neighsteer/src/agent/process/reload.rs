@@ -6,9 +6,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use neighsteer_common::plain_file;
 use neighsteer_contract::health::{Settings, SettingsState};
 
-use crate::{agent::format_error_chain, plain_file};
+use crate::agent::errors::format_error_chain;
 
 /// The largest configuration file.
 pub(crate) const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    openflow::{Flow, FlowEvent, FlowKey, Match, Port, PortEvent, Protocol},
-    plan::{BridgePlan, COOKIE, ManagerBehaviours, StaticFdb},
+use neighsteer_openflow::{
+    event::{FlowEvent, PortEvent},
+    flow::{Flow, FlowKey},
+    ids::Port,
+    matching::{Match, Protocol},
 };
+use neighsteer_ovn::steering::plan::{BridgePlan, COOKIE, ManagerBehaviours, StaticFdb};
 
 /// The repairs needed after a batch of flow and port events: flows to restore, or a full
 /// comparison.
@@ -143,8 +146,10 @@ pub(super) fn covering_matches(plan: &BridgePlan) -> Vec<Match> {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_common::ids::OfPort;
+    use neighsteer_openflow::description::PortDescription;
+
     use super::*;
-    use crate::{ids::OfPort, openflow::PortDescription};
 
     const OURS: &str = "cookie=0x6e65696768737472, priority=52, table=0, in_port=1, \
                         dl_dst=02:42:ac:12:00:03, arp, actions=output:2,NORMAL";

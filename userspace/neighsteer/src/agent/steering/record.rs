@@ -5,15 +5,13 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_ovn::steering::plan::MAX_SERVICE_ADDRESSES;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    agent::{
-        errors::format_error_chain,
-        model::DesiredBridge,
-        steering::reconcile::{AwaitsManager, Difference, Managed as ManagedByOvnkube},
-    },
-    plan::MAX_SERVICE_ADDRESSES,
+use crate::agent::{
+    errors::format_error_chain,
+    model::DesiredBridge,
+    steering::reconcile::{AwaitsManager, Difference, Managed as ManagedByOvnkube},
 };
 
 /// The steering status of one bridge.

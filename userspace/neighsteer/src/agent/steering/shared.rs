@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::steering::plan::ManagerBehaviours;
 use tokio::sync::watch;
 
 use super::record::BridgeSteering;
-use crate::{
-    agent::{model::Desired, state::StateFile},
-    openflow::Switch,
-    plan::ManagerBehaviours,
-};
+use crate::agent::{model::Desired, state::StateFile};
 
 /// The steering status of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::steering::plan::BridgePlan;
 use tokio::time::{Instant, timeout_at};
 
 use super::reconcile::Bridge;
-use crate::{
-    agent::{
-        errors::format_error_chain,
-        model::{Desired, DesiredBridge},
-        state::{BridgeState, StateFile},
-    },
-    openflow::Switch,
-    plan::BridgePlan,
+use crate::agent::{
+    errors::format_error_chain,
+    model::{Desired, DesiredBridge},
+    state::{BridgeState, StateFile},
 };
 
 /// Overall timeout across all bridges. The Helm chart sets a 10 s termination grace period.

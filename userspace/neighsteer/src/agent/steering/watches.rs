@@ -3,12 +3,16 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
-
-use crate::{
-    openflow::{Flow, FlowEvent, FlowWatch, Match, PortEvent, PortWatch, Switch, SwitchError},
-    ovsdb::Backoff,
+use neighsteer_common::backoff::Backoff;
+use neighsteer_openflow::{
+    error::SwitchError,
+    event::{FlowEvent, PortEvent},
+    flow::Flow,
+    matching::Match,
+    switch::Switch,
+    watch::{FlowWatch, PortWatch},
 };
+use tokio::time::{Instant, sleep_until};
 
 /// The timeout for starting a bridge's OpenFlow flow monitor or port monitor.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

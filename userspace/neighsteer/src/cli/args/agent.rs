@@ -11,7 +11,13 @@ use std::{
 };
 
 use clap::builder::{RangedU64ValueParser as Ranged, Resettable, TypedValueParser as _};
-use neighsteer_common::Validate;
+use neighsteer_common::check::Validate;
+use neighsteer_datapath::hook::Hook;
+use neighsteer_ovn::{
+    mirroring::mirror::{MirrorTo, Settings},
+    model::prefix::Prefix,
+    steering::plan::{GateError, Gates, Install},
+};
 
 use super::{
     connection::{ConnectionArgs, StateArgs},
@@ -20,15 +26,8 @@ use super::{
     policy::{self, BpffsArgs},
     values::{Switch as _, list_item, seconds},
 };
-use crate::{
-    agent::{
-        Config, MirrorTo, NodeConfig,
-        config::{DEFAULT_MIRROR_GRACE, DEFAULT_NEXT_HOP_PROBE_INTERVAL},
-    },
-    datapath::Hook,
-    mirror::Settings,
-    plan::{GateError, Gates, Install},
-    topology::Prefix,
+use crate::agent::config::{
+    Config, DEFAULT_MIRROR_GRACE, DEFAULT_NEXT_HOP_PROBE_INTERVAL, NodeConfig,
 };
 
 /// The agent's settings, as flags of `agent`, `doctor` and `config show`.
@@ -392,7 +391,7 @@ mod tests {
 
     #[test]
     fn node_bindings_default_matches_chart_unless_gates_are_used() {
-        use crate::statics::Strategy::{Asked, Static};
+        use neighsteer_ovn::mirroring::statics::Strategy::{Asked, Static};
         let values = include_str!("../../../../../deploy/helm/neighsteer/values.yaml");
         // `Asked` means that routers resolve node IPs on demand.
         assert!(values.contains(&format!("node-bindings: {Asked}\n")));

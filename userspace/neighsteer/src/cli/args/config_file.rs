@@ -9,9 +9,10 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::{Arg, ArgAction, Command, error::ErrorKind};
+use neighsteer_common::plain_file;
 
 use super::spelling;
-use crate::{agent::process::reload::MAX_FILE_BYTES, plain_file};
+use crate::agent::process::reload::MAX_FILE_BYTES;
 
 /// Path used when `--config` is not passed. The file is optional.
 pub(crate) const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";

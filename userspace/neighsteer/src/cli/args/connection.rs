@@ -3,12 +3,10 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::bail;
+use neighsteer_ovsdb::{remote::Remote, tls::TlsFiles};
 
 use super::host::HostArgs;
-use crate::{
-    agent::{Connection, config::with_alternative_sockets},
-    ovsdb::{Remote, TlsFiles},
-};
+use crate::agent::config::{Connection, with_alternative_sockets};
 
 /// A list parsed from a single flag value. The alias hides the `Vec` from clap, which would
 /// otherwise make the flag repeatable.

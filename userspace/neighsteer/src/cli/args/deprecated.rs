@@ -6,8 +6,7 @@ use clap::{
     builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
     parser::ValueSource,
 };
-
-use crate::statics::Strategy;
+use neighsteer_ovn::mirroring::statics::Strategy;
 
 /// A flag that no longer has any effect.
 struct IgnoredFlag {

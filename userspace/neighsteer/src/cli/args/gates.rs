@@ -2,12 +2,12 @@
 //! conflicts between them.
 
 use clap::{Arg, ArgMatches, Command, builder::Resettable};
+use neighsteer_ovn::{
+    mirroring::statics::Strategy,
+    steering::plan::{GateError, Gates},
+};
 
 use super::values::Switch as _;
-use crate::{
-    plan::{GateError, Gates},
-    statics::Strategy,
-};
 
 pub(super) const STEER_FLAG: &str = "steer";
 pub(super) const SEGMENTATION_GATE: &str = "enable_network_segmentation";

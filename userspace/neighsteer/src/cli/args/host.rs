@@ -3,12 +3,10 @@
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::ensure;
+use neighsteer_ovn::model::representor::{HostRepresentor, is_interface_name};
 
 use super::values::list_item;
-use crate::{
-    agent::{HostConfig, NodeMode},
-    representor::{HostRepresentor, is_interface_name},
-};
+use crate::agent::mode::{HostConfig, NodeMode};
 
 /// The flags that say whether this machine is a full node, a DPU or the host of a DPU.
 #[derive(Clone, Debug, clap::Args)]

@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 
 use clap::builder::RangedU64ValueParser as Ranged;
+use neighsteer_ovn::{
+    mirroring::statics::{Settings, Strategy},
+    model::{masquerade::Masquerade, prefix::Prefix},
+};
+use neighsteer_sources::SourceConfig;
 
 use super::{
     deprecated,
     values::{list_item, milliseconds},
 };
-use crate::{
-    agent::NodeConfig,
-    sources::SourceConfig,
-    statics::{Masquerade, Settings, Strategy},
-    topology::Prefix,
-};
+use crate::agent::config::NodeConfig;
 
 /// The flags for reading Node objects and for static bindings of node IPs.
 #[derive(Clone, Debug, clap::Args)]

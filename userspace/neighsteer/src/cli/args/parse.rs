@@ -10,7 +10,7 @@ use super::{
     config_file::{self, ConfigFile},
     deprecated, environment, running_agent, short_help, spelling,
 };
-use crate::agent::format_error_chain;
+use crate::agent::errors::format_error_chain;
 
 /// This process' settings, merged from the command line, the environment and the configuration
 /// file.

@@ -4,9 +4,7 @@
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use neighsteer_common::{Decision, Policy, Validate};
-
-use crate::ids::Mac;
+use neighsteer_common::{check::Validate, ids::Mac, policy::Policy, verdict::Decision};
 
 /// The flags that describe the bridge to the classifier: its MAC, VLAN and IP addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -92,7 +90,7 @@ pub struct BpffsArgs {
     #[arg(
         long,
         value_name = "DIRECTORY",
-        default_value = crate::datapath::DEFAULT_BPFFS,
+        default_value = neighsteer_datapath::pins::DEFAULT_BPFFS,
         env = "NEIGHSTEER_BPFFS"
     )]
     pub bpffs: PathBuf,

@@ -3,7 +3,24 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::{Context as _, anyhow, bail};
-use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
+use neighsteer_openflow::{
+    description::PortDescription,
+    flow::InstalledFlow,
+    parse::parse_dump,
+    unixctl::{FdbEntry, parse_fdb},
+};
+use neighsteer_ovn::{
+    diagnosis::node_checks::Meters,
+    mirroring::{mirror::BindingRow, statics::StaticRow},
+    model::{
+        constants::SYSTEM_ID_KEY,
+        gateway::Northbound,
+        representor::Representors,
+        rows::monitored::Table,
+        topology::{Dpu, host_ports_in_flows},
+    },
+};
+use neighsteer_ovsdb::{cache::Change, value::Row};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -11,19 +28,8 @@ use super::{
     parts::{self, Host},
 };
 use crate::{
-    agent::{NodeMode, api::socket::Command, model::Model},
+    agent::{api::socket::Command, mode::NodeMode, model::Model},
     cli::databases::{self, DATABASES},
-    gateway::Northbound,
-    mirror::BindingRow,
-    openflow::{
-        InstalledFlow, PortDescription, parse_dump,
-        unixctl::{FdbEntry, parse_fdb},
-    },
-    ovsdb::{Change, Row},
-    representor::Representors,
-    rows::Table,
-    statics::StaticRow,
-    topology::{Dpu, host_ports_in_flows},
 };
 
 /// Which routers a model includes: only this chassis', or those of every chassis.

@@ -18,8 +18,13 @@ use std::{io, path::Path, sync::OnceLock};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use neighsteer_bundles::{
-    BundleInfo, Checksums, Damage, FORMAT, Files, Input, Integrity, MANIFEST, MAX_UNPACKED_BYTES,
-    NO_CHECKSUMS,
+    checksum::Checksums,
+    format::{FORMAT, MANIFEST},
+    input::Input,
+    integrity::{Damage, Integrity, NO_CHECKSUMS},
+    limits::MAX_UNPACKED_BYTES,
+    read::Files,
+    search::BundleInfo,
 };
 use neighsteer_contract::manifest::Manifest;
 use serde::{

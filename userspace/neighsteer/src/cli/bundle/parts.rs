@@ -9,18 +9,20 @@ use std::{
 };
 
 use anyhow::Context as _;
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{description::PortDescription, flow::InstalledFlow};
+use neighsteer_ovn::{
+    diagnosis::evidence::HostLinks,
+    model::{representor::PortLookup, rows::monitored::Database},
+};
+use neighsteer_ovsdb::{
+    cache::Change,
+    value::{Datum, Row, Uuid},
+};
 use serde::{Deserialize, Serialize};
 
 use super::redact::without_secrets;
-use crate::{
-    agent::{NodeMode, api::socket::Command},
-    diagnosis::incidents::HostLinks,
-    ids::OfPort,
-    openflow::{InstalledFlow, PortDescription},
-    ovsdb::{Change, Datum, Row, Uuid},
-    representor::PortLookup,
-    rows::Database,
-};
+use crate::agent::{api::socket::Command, mode::NodeMode};
 
 pub(super) const AGENT_DIRECTORY: &str = "agent/";
 pub(crate) const STATUS: &str = "agent/status.json";

@@ -1,6 +1,6 @@
 //! Redacts likely secrets from database rows before they are written to a bundle.
 
-use crate::ovsdb::{Atom, Datum};
+use neighsteer_ovsdb::value::{Atom, Datum};
 
 /// Values in maps such as `external_ids` are redacted if their key contains any of these words.
 const SECRET_WORDS: [&str; 8] = [

@@ -3,13 +3,14 @@
 use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, write::GzEncoder};
+use neighsteer_ovsdb::{
+    cache::Change,
+    value::{Datum, Uuid},
+};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{
-    agent::{api::socket::Command, format_error_chain},
-    ovsdb::{Change, Datum, Uuid},
-};
+use crate::agent::{api::socket::Command, errors::format_error_chain};
 
 /// 2023-11-14 22:13:20 UTC.
 const RECORDED_AT_MS: i64 = 1_700_000_000_000;

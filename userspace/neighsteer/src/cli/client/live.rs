@@ -4,29 +4,41 @@
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::Context as _;
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlSession};
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::{BindingRow, COLUMNS as MAC_BINDING_COLUMNS, GroupMembers, TABLE as MAC_BINDING},
+        statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, StaticRow, TABLE as STATIC_MAC_BINDING},
+    },
+    model::{
+        constants::SYSTEM_ID_KEY,
+        gateway::Northbound,
+        rows::{
+            StringMap,
+            monitored::{Database, Table, monitored as request},
+        },
+    },
+};
+use neighsteer_ovsdb::{
+    cache::Change,
+    options::Options,
+    remote::Remote,
+    snapshot::Snapshot,
+    wire::{
+        condition::Clause,
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+    },
+};
 
-pub(crate) use crate::cli::databases::{DATABASES, TIMEOUT, external_id};
 use crate::{
     agent::{
-        Connection, ModeError, NodeMode,
-        config::with_alternative_sockets,
-        db::connect::{
-            MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
-            request,
-        },
+        config::{Connection, with_alternative_sockets},
         dpu::representors::{self, HostSide},
         host_ports,
+        mode::{ModeError, NodeMode},
         model::Model,
     },
-    gateway::Northbound,
-    mirror::{BindingRow, GroupMembers},
-    openflow::unixctl::{UnixCtl, UnixCtlSession},
-    ovsdb::{
-        Change, Clause, MonitorCondition, MonitorRequest, Options, Remote, Snapshot, TableRequest,
-    },
-    rows::{Database, StringMap, Table},
-    statics::StaticRow,
+    cli::databases::{DATABASES, TIMEOUT, external_id},
 };
 
 /// Context for database errors that points the user to the flags for the database addresses.

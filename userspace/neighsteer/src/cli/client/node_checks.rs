@@ -2,25 +2,26 @@
 
 use std::time::Duration;
 
-use neighsteer_contract::List;
-use neighsteer_ovn::node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults};
+use neighsteer_contract::lists::List;
+use neighsteer_openflow::{flow::InstalledFlow, switch::Switch};
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::FollowerNoFlood,
+        incidents::Cause,
+        node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults},
+    },
+    model::{rows::Rows, topology::BridgeGroup},
+};
 use tokio::time::sleep;
 
 use super::source::{NotTraced, Source};
-use crate::{
-    agent::{
-        Connection,
-        api::socket::{Command, IncidentsAnswer},
-        monitor::{
-            daemons::DaemonClient,
-            resubmits::{TraceSource, trace_probes},
-        },
+use crate::agent::{
+    api::socket::{Command, IncidentsAnswer},
+    config::Connection,
+    monitor::{
+        daemons::DaemonClient,
+        resubmits::{TraceSource, trace_probes},
     },
-    audit::FollowerNoFlood,
-    diagnosis::incidents::Cause,
-    openflow::{InstalledFlow, Switch},
-    rows::Rows,
-    topology::BridgeGroup,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,13 +2,9 @@
 
 use std::sync::Arc;
 
+use neighsteer_ovn::model::nodes::Inventory;
+use neighsteer_sources::SourceConfig;
 use tokio::time::timeout;
-
-use super::live;
-use crate::{
-    nodes::Inventory,
-    sources::{self, SourceConfig},
-};
 
 /// Reads the Node and UplinkState objects once. Also returns a warning for each object that was
 /// skipped.
@@ -17,11 +13,11 @@ pub(crate) async fn read_inventory(
 ) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
     // Retrying may help with an API server, but a bad file would just fail again.
     let fail_fast = matches!(source, SourceConfig::Files(_));
-    let mut feed = sources::start(source)?;
+    let mut feed = neighsteer_sources::start(source)?;
     let failed = feed.failed();
     tokio::select! {
         biased;
-        inventory = timeout(live::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
+        inventory = timeout(crate::cli::databases::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
             return Ok((inventory?, feed.warnings()));
         },
         () = failed, if fail_fast => {}

@@ -7,16 +7,33 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::node_checks::Meters;
+use neighsteer_openflow::{
+    flow::InstalledFlow,
+    switch::Switch,
+    unixctl::{FdbEntry, UnixCtlSession},
+};
+use neighsteer_ovn::{
+    base::time::Now,
+    diagnosis::{
+        audit::{DatapathPorts, Observed, PortNames},
+        evidence::HostLinks,
+        node_checks::Meters,
+    },
+    mirroring::{
+        mirror::{BindingRow, GroupMembers},
+        statics::StaticRow,
+    },
+    model::{gateway::Northbound, topology::BridgeGroup},
+};
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use serde::de::DeserializeOwned;
 
 use super::live;
 use crate::{
     agent::{
-        Connection,
         api::socket::{Command, request_as},
         clock::Clock,
+        config::Connection,
         model::Model,
         monitor::{
             kernel,
@@ -24,22 +41,11 @@ use crate::{
             resubmits::{TraceSource, observe},
         },
     },
-    audit::{DatapathPorts, Observed, PortNames},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         bundle::{Bundle, parts},
         output::{print::Output, terminal::print_to_stderr},
     },
-    diagnosis::incidents::HostLinks,
-    gateway::Northbound,
-    mirror::{BindingRow, GroupMembers},
-    openflow::{
-        InstalledFlow, Switch,
-        unixctl::{FdbEntry, UnixCtlSession},
-    },
-    statics::StaticRow,
-    time::Now,
-    topology::BridgeGroup,
 };
 
 /// The flag that names a bundle.
@@ -114,7 +120,7 @@ impl Source {
     ) -> anyhow::Result<Self> {
         let Some(bundle) = from.open(caveat, output)? else {
             return Ok(Self::Live {
-                connection: Box::new(connection.parse(live::TIMEOUT)?),
+                connection: Box::new(connection.parse(crate::cli::databases::TIMEOUT)?),
                 state_dir: state.state_dir.clone(),
             });
         };

@@ -5,14 +5,12 @@ use std::ffi::OsStr;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, parser::ValueSource};
+use neighsteer_ovn::mirroring::statics::Strategy;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        args::{agent::AgentSettings, config_file::ConfigFile, gates, parse::Parsed},
-        output::print::Output,
-    },
-    statics::Strategy,
+use crate::cli::{
+    args::{agent::AgentSettings, config_file::ConfigFile, gates, parse::Parsed},
+    output::print::Output,
 };
 
 /// The arguments of `neighsteer config`.

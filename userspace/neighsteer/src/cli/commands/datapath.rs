@@ -3,7 +3,13 @@
 
 use std::{io, path::Path, time::Duration};
 
-use neighsteer_common::{Decision, Validate};
+use neighsteer_common::{abi::Direction, check::Validate, verdict::Decision};
+use neighsteer_datapath::{
+    attach::AttachOptions,
+    error::DatapathError,
+    hook::Hook,
+    read::{self, Attachment, Checks, Counter, State},
+};
 use serde::Serialize;
 
 use crate::{
@@ -14,9 +20,6 @@ use crate::{
             policy::{self, BpffsArgs, PolicyArgs},
         },
         output::{Finding, print::Output},
-    },
-    datapath::{
-        self, AttachOptions, Attachment, Checks, Counter, Direction, Hook, State, pins, read,
     },
 };
 
@@ -120,7 +123,7 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
         args.tag.is_none() || args.hook == Hook::Tc,
         "--tag needs --hook tc: only a tc program can mark frames"
     );
-    let attached = datapath::attach(&AttachOptions {
+    let attached = neighsteer_datapath::attach::attach(&AttachOptions {
         interface: args.interface.clone(),
         hook: args.hook,
         direction: args.direction(),
@@ -154,7 +157,7 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
 /// Detaches the eBPF program from an interface.
 pub(crate) fn detach(args: &DetachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let interface = &args.interface;
-    let detached = datapath::detach(interface, &args.bpffs.bpffs)?;
+    let detached = neighsteer_datapath::detach::detach(interface, &args.bpffs.bpffs)?;
     let report = serde_json::json!({ "interface": interface, "detached": detached });
     output.report(&report, |output| {
         if detached {
@@ -182,7 +185,7 @@ struct Stats {
 /// interface's counters cannot be read. In the last case, the other interfaces are still printed.
 pub fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
-    let mut attachments = datapath::attachments(bpffs)?;
+    let mut attachments = read::attachments(bpffs)?;
     for (interface, pins) in other_version_pins(bpffs)? {
         tracing::warn!(
             %interface,
@@ -205,7 +208,7 @@ pub fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Fi
             Ok(stats) => readable.push(stats),
             Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
-                tracing::warn!(error = %crate::agent::format_error_chain(&error), "cannot read the counters of another interface")
+                tracing::warn!(error = %crate::agent::errors::format_error_chain(&error), "cannot read the counters of another interface")
             }
         }
     }
@@ -229,10 +232,10 @@ pub fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Fi
     }
 }
 
-fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::DatapathError> {
+fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, DatapathError> {
     Ok(Stats {
-        counters: datapath::counters(&attachment.interface, bpffs)?,
-        checks: datapath::checks(&attachment.interface, bpffs)?,
+        counters: read::counters(&attachment.interface, bpffs)?,
+        checks: read::checks(&attachment.interface, bpffs)?,
         attachment,
     })
 }
@@ -241,8 +244,8 @@ fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::D
 /// This version cannot read their maps.
 pub(crate) fn other_version_pins(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
-    for interface in pins::interfaces_of_every_version(bpffs)? {
-        if let Some(pins) = pins::other_version(bpffs, &interface)? {
+    for interface in neighsteer_datapath::other_versions::interfaces_of_every_version(bpffs)? {
+        if let Some(pins) = neighsteer_datapath::other_versions::other_version(bpffs, &interface)? {
             found.push((interface, pins.display().to_string()));
         }
     }
@@ -338,15 +341,18 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use clap::Parser;
-    use neighsteer_common::{Check, Decision, Kind, NodeAddresses, Policy, Validate};
+    use neighsteer_common::{
+        check::{Check, Validate},
+        node_addresses::NodeAddresses,
+        policy::Policy,
+        verdict::{Decision, Kind},
+    };
+    use neighsteer_datapath::{hook::Mode, read::CheckCounter};
 
     use super::*;
-    use crate::{
-        cli::output::{
-            Format,
-            tests::{printed, printed_as},
-        },
-        datapath::{CheckCounter, Mode},
+    use crate::cli::output::{
+        Format,
+        tests::{printed, printed_as},
     };
 
     #[derive(Parser)]

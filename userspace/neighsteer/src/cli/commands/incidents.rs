@@ -3,6 +3,8 @@
 
 use std::io;
 
+use neighsteer_ovn::diagnosis::incidents::Incident;
+
 use super::datapath::format_age_ms;
 use crate::{
     agent::{
@@ -14,7 +16,6 @@ use crate::{
         client::{answer::Answer, source::FromArgs},
         output::{Finding, print::Output},
     },
-    diagnosis::incidents::Incident,
 };
 
 /// The flags of `neighsteer incidents`.

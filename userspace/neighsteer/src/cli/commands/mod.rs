@@ -22,5 +22,3 @@ pub(crate) mod topology;
 pub(crate) mod trace;
 pub(crate) mod version;
 pub(crate) mod why;
-
-pub(crate) use crate::words;

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use clap::builder::TypedValueParser as _;
+use neighsteer_common::ids::Mac;
 use neighsteer_contract::neighbors::{AddressOrMac, Claim, Role};
 use tokio::time::timeout;
 
@@ -24,7 +25,6 @@ use crate::{
         client::answer::Answer,
         output::{Finding, print::Output},
     },
-    ids::Mac,
 };
 
 /// How often `--watch` polls the agent.

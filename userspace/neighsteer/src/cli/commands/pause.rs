@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use neighsteer_contract::pause::Pause;
+use neighsteer_contract::{pause::Pause, words::count};
+use neighsteer_ovn::model::rows::monitored::Database;
 use tokio::time::{Instant, sleep};
 
-use super::words::count;
 use crate::{
     agent::api::{
         agent_status::AgentStatus,
@@ -17,7 +17,6 @@ use crate::{
         args::connection::StateArgs,
         output::{Finding, print::Output},
     },
-    rows::Database,
 };
 
 /// How long the command waits for the bridges to converge.

@@ -10,9 +10,13 @@ use std::{
 
 use anyhow::Context as _;
 use clap::{Arg, ValueEnum as _};
-use neighsteer_common::{Check, Decision, Kind};
+use neighsteer_common::{
+    check::Check,
+    verdict::{Decision, Kind},
+};
+use neighsteer_ovn::diagnosis::incidents::Cause;
 
-use crate::{agent::api::metrics, diagnosis::incidents::Cause};
+use crate::agent::api::metrics;
 
 /// Marks the start of a page's generated section.
 const GENERATED_MARKER: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";

@@ -14,6 +14,7 @@ use neighsteer_contract::{
     health::{Health, Kind},
     neighbors::Claim,
 };
+use neighsteer_ovn::diagnosis::incidents::Incident;
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
@@ -38,7 +39,6 @@ use crate::{
         args::connection::StateArgs,
         output::{Finding, print::Output},
     },
-    diagnosis::incidents::Incident,
     one_line::on_one_line,
 };
 

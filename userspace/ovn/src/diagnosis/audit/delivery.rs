@@ -7,13 +7,13 @@
 
 use std::sync::Arc;
 
-use neighsteer_common::Decision;
+use neighsteer_common::verdict::Decision;
+use neighsteer_openflow::ids::Port;
 use serde::Serialize;
 
 use super::{PortNames, Translation, translation::Step};
 use crate::{
     model::topology::BridgeGroup,
-    openflow::Port,
     steering::plan::{
         BYPASS_PRIORITY, COOKIE, REPLIES_TABLE, STEERING_PRIORITY, is_service_priority,
     },

@@ -9,18 +9,20 @@ use std::{
 };
 
 use clap::ValueEnum as _;
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    extra_action::ExtraAction,
+    flow::{Action, Flow},
+    ids::{Cookie, Port},
+    matching::Protocol,
+};
 
 use super::{
     FanOut, Observed, TrafficKind,
     next_tables::next_tables,
     region::{Region, UNTAGGED},
 };
-use crate::{
-    ids::OfPort,
-    model::topology::BridgeGroup,
-    model::topology::host_endpoint::host_port,
-    openflow::{Action, Cookie, ExtraAction, Flow, Port, Protocol},
-};
+use crate::model::topology::{BridgeGroup, host_endpoint::host_port};
 
 /// The table where version 0.4.0 installs its own fan-out. It is only reachable while no flow has
 /// the [`LEASE_OF_0_4`] cookie.

@@ -2,14 +2,15 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_contract::words::names;
+use neighsteer_openflow::{
+    flow::{Action, Flow},
+    ids::Port,
+};
 use serde::Serialize;
 
 use super::{TrafficKind, next_tables::action_name};
-use crate::{
-    base::text::names,
-    ids::{Mac, OfPort},
-    openflow::{Action, Flow, Port},
-};
 
 /// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports
 /// it.

@@ -7,18 +7,18 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{Finding, RouterRows};
 use crate::{
     base::time::Now,
     diagnosis::evidence::BindingTable,
-    ids::Mac,
     mirroring::{
         mirror::{BindingRow, GroupMembers, RowState, Settings, compare_rows},
         statics::StaticRow,
     },
-    model::constants::BUFFER_TIMEOUT_MS,
-    model::{masquerade::Masquerade, topology::BridgeGroup},
-    ovsdb::Uuid,
+    model::{constants::BUFFER_TIMEOUT_MS, masquerade::Masquerade, topology::BridgeGroup},
 };
 
 /// Grace period for a new source row to be mirrored, in ms.

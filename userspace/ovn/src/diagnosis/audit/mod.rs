@@ -22,26 +22,24 @@ mod translation;
 
 use std::{net::IpAddr, sync::Arc};
 
-use serde::Serialize;
-
-pub use crate::model::frames::{Message, NeighbourMessage};
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
 pub use finding::{FanOut, Finding, Lookups, RouterRows};
 pub use mirrored::check_mirrored_rows;
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::flow::Flow;
 pub use no_flood::FollowerNoFlood;
 pub use observed::{Observed, PortNames};
+use serde::Serialize;
 pub use traffic_kind::TrafficKind;
 pub use translation::{DatapathPorts, RESUBMIT_LIMIT, Step, Translation, Visit};
 
 use crate::{
-    ids::Mac,
     model::{
-        frames::ALL_NODES,
+        frames::{ALL_NODES, Message, NeighbourMessage},
         rows::Rows,
         topology::{BridgeGroup, Topology},
     },
-    openflow::Flow,
     steering::plan::{
         BridgePlan, COOKIE, FALLBACK_COOKIE, ManagerBehaviours, RESOLVER_LEASE, ServiceScope,
         is_steering,

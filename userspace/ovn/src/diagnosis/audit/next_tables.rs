@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::openflow::{Action, ExtraAction, Flow};
+use neighsteer_openflow::{
+    extra_action::ExtraAction,
+    flow::{Action, Flow},
+};
 
 // Nicira action subtypes.
 const RESUBMIT: u16 = 1;

@@ -3,6 +3,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_contract::words::names;
+use neighsteer_openflow::{
+    description::PortDescription,
+    flow::{Action, Flow, InstalledFlow},
+};
 use serde::Serialize;
 
 use super::{
@@ -12,13 +18,7 @@ use super::{
     next_tables::next_tables,
     region::UNTAGGED,
 };
-use crate::{
-    base::text::names,
-    ids::OfPort,
-    model::topology::BridgeGroup,
-    openflow::{Action, Flow, InstalledFlow, PortDescription},
-    steering::plan::is_steering,
-};
+use crate::{model::topology::BridgeGroup, steering::plan::is_steering};
 
 /// Followers that miss neighbour traffic because of their no-flood flags. This is a separate type
 /// because [`Finding`](super::Finding) is part of the released API and cannot gain variants.

@@ -5,12 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    ids::OfPort,
-    model::constants::LOCALNET_PORT_KEY,
-    model::rows::Rows,
-    openflow::{InstalledFlow, Port, PortDescription, unixctl::FdbEntry},
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    description::PortDescription, flow::InstalledFlow, ids::Port, unixctl::FdbEntry,
 };
+
+use crate::model::{constants::LOCALNET_PORT_KEY, rows::Rows};
 
 /// A snapshot of one bridge's flows, ports and FDB.
 #[derive(Clone, Debug, Default)]

@@ -1,10 +1,8 @@
 //! Represents sets of frames symbolically, so the audit can check whether a flow matches all, some
 //! or none of them.
 
-use crate::{
-    ids::Mac,
-    openflow::{Match, Protocol},
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::matching::{Match, Protocol};
 
 /// The `dl_vlan` value that represents untagged frames.
 pub(super) const UNTAGGED: u16 = 0;

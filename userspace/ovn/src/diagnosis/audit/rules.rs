@@ -6,10 +6,16 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
+use neighsteer_openflow::{
+    extra_action::ExtraAction,
+    flow::{Action, Flow, FlowKey},
+    ids::Port,
+    matching::Protocol,
+};
+
 use super::{FanOut, Finding, Lookups, Observed, TrafficKind, region::Region};
 use crate::{
     model::topology::BridgeGroup,
-    openflow::{Action, ExtraAction, Flow, FlowKey, Port, Protocol},
     steering::plan::{
         BridgePlan, COOKIE, ManagerBehaviours, is_neighsteer_extension, is_service_priority,
         is_steered_by_others, is_steering,

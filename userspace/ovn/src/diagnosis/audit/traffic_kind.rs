@@ -3,13 +3,14 @@
 use std::fmt;
 
 use clap::ValueEnum;
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    ids::Port,
+    matching::{Match, Protocol},
+};
 
 use super::region::Region;
-use crate::{
-    ids::Mac,
-    model::topology::BridgeGroup,
-    openflow::{Match, Port, Protocol},
-};
+use crate::model::topology::BridgeGroup;
 
 /// A kind of neighbour or multicast traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, ValueEnum)]

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_openflow::ids::Cookie;
 use serde::{Serialize, Serializer};
 
 use super::PortNames;
-use crate::{openflow::Cookie, steering::plan::COOKIE};
+use crate::steering::plan::COOKIE;
 
 /// The maximum number of flow table lookups per translation, across all bridges (`MAX_RESUBMITS` in
 /// Open vSwitch). Passing through conntrack starts a new translation.
-pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as usize;
+pub const RESUBMIT_LIMIT: usize = neighsteer_contract::resubmits::RESUBMIT_LIMIT as usize;
 
 /// The parsed output of `ofproto/trace` for one frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

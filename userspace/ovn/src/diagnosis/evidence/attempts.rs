@@ -11,10 +11,11 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::RequestTable;
 use crate::{
     base::time::Millis,
-    ids::Mac,
     model::gateway::{Gateway, Role},
 };
 

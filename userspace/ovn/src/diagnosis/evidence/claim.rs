@@ -153,8 +153,9 @@ impl Claim {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use neighsteer_common::ids::Mac;
+
     use super::*;
-    use crate::ids::Mac;
 
     fn sender(frames: [u64; 3], last_ms: u64, last_reply_ms: Option<u64>) -> SenderCounts {
         SenderCounts {

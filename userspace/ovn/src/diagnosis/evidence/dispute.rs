@@ -7,8 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use neighsteer_common::ids::Mac;
+
 use super::{Claim, reply_balance::REPLY_TIMEOUT_MS};
-use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
+use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 
 /// How long after the last conflicting frame a dispute is considered quiet, in ms.
 pub(super) const QUIET_AFTER_MS: u64 = 12_000;

@@ -6,8 +6,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{FdbKey, NeighborTable};
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// How many FDB reads must show a MAC on two ports before `mac-moves` is reported. A single move
 /// appears in at most two.
@@ -229,7 +231,6 @@ impl FdbHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-
     use crate::diagnosis::evidence::{SenderCounts, VlanAddress};
 
     const FRAMES_PER_READING: u64 = 1;

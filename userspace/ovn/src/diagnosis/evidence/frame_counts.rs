@@ -3,7 +3,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use crate::{base::time::Millis, ids::Mac};
+use neighsteer_common::ids::Mac;
+
+use crate::base::time::Millis;
 
 /// An IP address with its VLAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -7,8 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{HostLinks, InterfaceSenders, SenderCounts, VlanAddress};
-use crate::{ids::Mac, model::topology::BridgeGroup};
+use crate::model::topology::BridgeGroup;
 
 /// The host's interfaces, excluding the bridge itself.
 #[derive(Clone, Debug, Default)]

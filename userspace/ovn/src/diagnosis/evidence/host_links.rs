@@ -6,15 +6,13 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_contract::words::names;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::text::names,
-    model::{
-        masquerade::{DUMMY_HOP_OFFSET, HOST_OFFSET, ROUTER_OFFSET, address_at},
-        prefix::Prefix,
-        topology::{BridgeGroup, HostEndpoint},
-    },
+use crate::model::{
+    masquerade::{DUMMY_HOP_OFFSET, HOST_OFFSET, ROUTER_OFFSET, address_at},
+    prefix::Prefix,
+    topology::{BridgeGroup, host_endpoint::HostEndpoint},
 };
 
 /// The state of the host's interfaces, by name. Bundles store it.

@@ -6,10 +6,11 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::Destinations;
 use crate::{
     base::time::Millis,
-    ids::Mac,
     model::gateway::{Gateway, Role},
     neighbours::{Path, Traffic},
 };

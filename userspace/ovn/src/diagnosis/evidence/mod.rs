@@ -52,4 +52,3 @@ pub use self::{
     router_bindings::{BindingTable, Bindings},
     uplink_counts::{InterfaceSenders, UplinkCounts},
 };
-pub(super) use crate::model::gateway::known_macs::share_load_balancing_group;

@@ -11,11 +11,13 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     Bindings, FdbKey, Neighbour, RequestCounts, SenderCounts, VlanAddress, claim::RECENT_MS,
     reply_balance::OpenRequests,
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// Maximum number of neighbours. When it is exceeded, the shortest-lived ones are evicted.
 pub(crate) const MAX_NEIGHBOURS: usize = 10_000;

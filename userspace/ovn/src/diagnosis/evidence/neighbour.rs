@@ -11,14 +11,15 @@ use std::{
     iter::repeat_n,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     Claim, SenderCounts,
     claim::RECENT_MS,
     dispute::{BroadcastWindow, Dispute, DisputeKind, QUIET_AFTER_MS, RecentChanges},
     reply_balance::ReplyPattern,
-    share_load_balancing_group,
 };
-use crate::{base::time::Millis, ids::Mac};
+use crate::{base::time::Millis, model::gateway::known_macs::share_load_balancing_group};
 
 // Indices into a claim's frame counters.
 const REQUESTS: usize = 0;

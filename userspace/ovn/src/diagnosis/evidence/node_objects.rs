@@ -7,14 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    base::text::names,
-    ids::Mac,
-    model::{
-        gateway::{Gateway, Role, network_name},
-        nodes::Inventory,
-        topology::{BridgeGroup, HostEndpoint, Prefix},
-    },
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+
+use crate::model::{
+    gateway::{Gateway, Role, network_name},
+    nodes::Inventory,
+    prefix::Prefix,
+    topology::{BridgeGroup, host_endpoint::HostEndpoint},
 };
 
 /// A node's MAC and addresses on one bridge's network, from its Node or `UplinkState` object.

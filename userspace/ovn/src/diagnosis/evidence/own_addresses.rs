@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     Claim, HostInterfaces, NeighborTable, Neighbour,
     claim::RECENT_MS,
@@ -14,7 +16,6 @@ use super::{
 use crate::{
     base::time::Millis,
     healing::ForeignSource,
-    ids::Mac,
     model::{
         constants::BINDING_AGE_MS,
         gateway::{Gateway, Role},

@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use neighsteer_common::ids::Mac;
+
 use super::{Claim, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
-    ids::Mac,
-    model::gateway::known_macs::share_load_balancing_group,
-    model::gateway::{FrameKind, ReceivedFrame},
+    model::gateway::{FrameKind, ReceivedFrame, known_macs::share_load_balancing_group},
 };
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800

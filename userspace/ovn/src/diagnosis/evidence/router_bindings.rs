@@ -10,11 +10,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_ovsdb::value::Uuid;
+
 use crate::{
-    ids::{Mac, OfPort},
     mirroring::mirror::{BindingRow, Mirror, RouterRows, Table},
     model::topology::{BridgeGroup, GatewayRouter},
-    ovsdb::Uuid,
     steering::redirect::Redirect,
 };
 

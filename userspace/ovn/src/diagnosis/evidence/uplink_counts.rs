@@ -10,8 +10,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{RequestCounts, SenderCounts, VlanAddress};
-use crate::{base::time::Millis, ids::Mac, model::topology::BridgeGroup};
+use crate::{base::time::Millis, model::topology::BridgeGroup};
 
 /// On a bond, an incoming frame is treated as reflected by the switch if we sent one with the same
 /// MAC and address within this many ms.

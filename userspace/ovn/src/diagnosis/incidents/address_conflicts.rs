@@ -9,16 +9,16 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, other_interfaces};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::{self, names as join_names};
+
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice, other_interfaces};
 use crate::{
-    base::text::{self, names as join_names},
     diagnosis::evidence::{
-        Bindings, Claim, Dispute, DisputeKind, RecentChanges, is_link_local,
-        share_load_balancing_group,
+        Bindings, Claim, Dispute, DisputeKind, IpTraffic, RecentChanges, is_link_local,
     },
-    ids::Mac,
     mirroring::mirror::FlappingNeighbour,
-    model::gateway::Role,
+    model::gateway::{Role, known_macs::share_load_balancing_group},
 };
 
 /// A MAC that answers for this many disputed addresses looks like a proxy.
@@ -147,7 +147,7 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!(
                 "{sender} claims {address}, which is {description} ({own_mac}), in {}",
-                text::count(frames, "frame")
+                words::count(frames, "frame")
             ),
             effect: effect.to_owned(),
             advice: format!(
@@ -220,7 +220,7 @@ impl Inspection<'_> {
                 format!(
                     "{name} is claimed in turn by {hosts}: its MAC changed at least {} in \
                      {seconds} s",
-                    text::count(count, "time")
+                    words::count(count, "time")
                 ),
                 Figures {
                     seconds: Some(seconds),

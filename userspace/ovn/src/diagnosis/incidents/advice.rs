@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use crate::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 /// Returns the Linux command for announcing an address.
 pub(super) fn announce_command(address: IpAddr) -> String {

@@ -2,9 +2,8 @@
 
 use std::{fmt, net::IpAddr, ops::Deref};
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
-
-use crate::ids::Mac;
 
 /// A subject that is broader than a single address, MAC, router or table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

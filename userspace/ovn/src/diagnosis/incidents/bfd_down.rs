@@ -3,11 +3,10 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use neighsteer_contract::words::{self, names};
+
 use super::{Cause, Diagnosis, Figures, Finding, Inspection};
-use crate::{
-    base::text::{self, names},
-    model::routes::{NextHop, Outage},
-};
+use crate::model::routes::{NextHop, Outage};
 
 /// Grace period for a new BFD session to complete its handshake at one packet per second, in ms.
 pub(super) const BFD_START_MS: u64 = 6_000;
@@ -74,7 +73,7 @@ impl Inspection<'_> {
         );
         let other_routes = match outage.count {
             0 | 1 => String::new(),
-            count => format!(" and {}", text::count(count - 1, "other route")),
+            count => format!(" and {}", words::count(count - 1, "other route")),
         };
         let diagnosis = Diagnosis {
             what: format!(

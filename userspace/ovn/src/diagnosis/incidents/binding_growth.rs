@@ -6,15 +6,14 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::words::{self, names};
+
 use super::{Cause, Diagnosis, Figures, Finding};
-use crate::{
-    base::text::{self, names},
-    model::{
-        constants::AGE_THRESHOLD_OPTION,
-        gateway::network_name,
-        rows::Rows,
-        topology::{BridgeGroup, GatewayRouter},
-    },
+use crate::model::{
+    constants::AGE_THRESHOLD_OPTION,
+    gateway::network_name,
+    rows::Rows,
+    topology::{BridgeGroup, GatewayRouter},
 };
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
@@ -158,8 +157,8 @@ impl WrongOption {
             subject: option.into(),
             what: format!(
                 "MAC_Binding has {at_least}{} for {} with {wrong_setting}: {}",
-                text::count(rows, "row"),
-                text::count(routers.len(), "gateway router"),
+                words::count(rows, "row"),
+                words::count(routers.len(), "gateway router"),
                 names(router_names)
             ),
             effect: format!(

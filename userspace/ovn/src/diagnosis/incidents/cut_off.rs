@@ -3,11 +3,10 @@
 
 use std::net::IpAddr;
 
+use neighsteer_contract::words;
+
 use super::{Cause, Finding, Inspection, finding::MAX_LISTED, no_answer::REPLY_TIMEOUT_MS};
-use crate::{
-    base::{text, time::Millis},
-    model::constants::BUFFER_TIMEOUT_MS,
-};
+use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// The findings that are merged if the routers are cut off.
 const SYMPTOMS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
@@ -149,7 +148,7 @@ impl Inspection<'_> {
             "no neighbour answers the gateway routers, which send {untagged_or_on_vlan}; {}; the \
              same applies to {}",
             diagnosis.what,
-            text::count(others.len(), "other host")
+            words::count(others.len(), "other host")
         );
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);

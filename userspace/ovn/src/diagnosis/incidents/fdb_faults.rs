@@ -1,8 +1,10 @@
 //! Checks a bridge's forwarding table (FDB) and reports `forwarding-table-full`, `mac-moves` and
 //! `not-learnt`.
 
-use super::{Cause, Diagnosis, FdbSnapshot, Figures, Finding, Inspection};
-use crate::base::text::names;
+use neighsteer_contract::words::names;
+
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::diagnosis::evidence::FdbSnapshot;
 
 /// FDB utilisation threshold for `forwarding-table-full`, in percent.
 const FULL_PERCENT: u64 = 90;

@@ -3,10 +3,10 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
 
 use super::{Affected, Cause};
-use crate::ids::Mac;
 
 /// Maximum number of addresses or MACs listed in [`Figures`].
 pub(super) const MAX_LISTED: usize = 1_000;

@@ -7,14 +7,15 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    Affected, Attempts, Bindings, Cause, Destinations, Diagnosis, FdbHistory, Finding, IpTraffic,
-    NeighborTable, Neighbour, OwnAddresses, RequestTable, VlanAddress,
-    merge_findings::merge_by_cause,
-};
+use neighsteer_common::ids::Mac;
+
+use super::{Affected, Cause, Diagnosis, Finding, merge_findings::merge_by_cause};
 use crate::{
     base::time::{Millis, Now},
-    ids::Mac,
+    diagnosis::evidence::{
+        Attempts, Bindings, Destinations, FdbHistory, IpTraffic, NeighborTable, Neighbour,
+        OwnAddresses, RequestTable, VlanAddress,
+    },
     mirroring::{
         mirror::Mirror,
         statics::{BridgeBindings, WantedBinding},

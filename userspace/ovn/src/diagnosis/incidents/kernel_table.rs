@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use neighsteer_contract::words;
+
 use super::{Cause, Diagnosis, Figures, Finding};
-use crate::base::text;
 
 /// The `kernel-table-full` threshold, as a percentage of `gc_thresh3`.
 const FULL_PERCENT: u64 = 90;
@@ -151,7 +152,7 @@ impl fmt::Display for KernelTableUse {
             write!(
                 f,
                 ", and has just overflowed {}",
-                text::count(self.overflows, "time")
+                words::count(self.overflows, "time")
             )?;
         }
         let Some(host) = &self.host else {

@@ -1,8 +1,9 @@
 //! Detects `lookup-limit`, where Open vSwitch hits its resubmit limit before a fanned-out frame has
 //! reached every gateway router.
 
+use neighsteer_contract::words::names;
+
 use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Scope};
-use crate::base::text::names;
 
 impl Inspection<'_> {
     pub(super) fn check_lookup_limit(&self) -> Option<Finding> {

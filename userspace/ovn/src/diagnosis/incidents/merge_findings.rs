@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use neighsteer_contract::words::names;
+
 use super::{Affected, Diagnosis, Figures, Finding, Scope, finding::MAX_LISTED};
-use crate::base::text::names;
 
 /// Findings with the same cause are merged once there are more than this many.
 const MERGE_THRESHOLD: usize = 8;

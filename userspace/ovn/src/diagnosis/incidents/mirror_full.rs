@@ -1,7 +1,8 @@
 //! Reports `mirror-full` when the number of neighbours exceeds the mirror's limit.
 
+use neighsteer_contract::words;
+
 use super::{Cause, Diagnosis, Figures, Finding, Inspection};
-use crate::base::text;
 
 impl Inspection<'_> {
     pub(super) fn check_mirror_limit(&self) -> Option<Finding> {
@@ -13,7 +14,7 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!(
                 "the mirror skips {}: its limit is {max}",
-                text::count(skipped, "neighbour")
+                words::count(skipped, "neighbour")
             ),
             effect: "user-defined networks resolve these neighbours themselves".to_owned(),
             advice:

@@ -36,31 +36,19 @@ mod tests;
 mod tracker;
 mod unrepaired;
 
-pub(super) use self::{affected::Scope, rate_limit::meter_applies_to};
+pub use neighsteer_contract::neighbors::Record;
 
 pub use self::{
     affected::Affected,
+    binding_growth::{BindingGrowth, RowCounts},
     cause::Cause,
     finding::{Diagnosis, Figures, Finding},
     inspection::{AgentMode, Evidence, Inspection},
-    kernel_table::KernelTable,
+    kernel_table::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
     neighbor_list::{ListedClaim, ListedNeighbour, Role},
+    no_carrier::{Carrier, LinkState},
     rate_limit::{MeterDrops, MeterHistory},
     tracker::{Incident, Incidents},
-};
-pub use self::{
-    binding_growth::{BindingGrowth, RowCounts},
-    kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
-    neighbor_record::Record,
-    no_carrier::{Carrier, LinkState},
     unrepaired::Unrepaired,
 };
-pub use super::evidence::{
-    ArpResponder, BlindSpot, Destination, Destinations, FrameRate, HostFault, HostInterfaces,
-    HostLinks, HostTraffic, IpTraffic, ProbeReplies,
-};
-pub use super::evidence::{
-    Attempts, BindingTable, Bindings, Claim, FdbHistory, FdbKey, FdbSnapshot, InterfaceSenders,
-    NeighborTable, Neighbour, OwnAddresses, RequestCounts, RequestTable, SenderCounts,
-    UplinkCounts, VlanAddress,
-};
+pub(super) use self::{affected::Scope, rate_limit::meter_applies_to};

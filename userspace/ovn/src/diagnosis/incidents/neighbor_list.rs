@@ -7,12 +7,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
 
-use super::{Bindings, Inspection, VlanAddress};
+use super::Inspection;
 use crate::{
-    diagnosis::evidence::{Claim, MAX_NEIGHBOURS},
-    ids::Mac,
+    diagnosis::evidence::{Bindings, Claim, MAX_NEIGHBOURS, VlanAddress},
     model::{gateway, routes::NextHop},
 };
 

@@ -3,10 +3,12 @@
 
 use std::net::IpAddr;
 
-pub use neighsteer_contract::neighbors::Record;
+use neighsteer_contract::neighbors::Record;
 
-use super::{Inspection, IpTraffic, ListedNeighbour};
-use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKind, VlanAddress};
+use super::{Inspection, ListedNeighbour};
+use crate::diagnosis::evidence::{
+    Answers, BindingIndex, Destinations, DisputeKind, IpTraffic, VlanAddress,
+};
 
 impl Inspection<'_> {
     /// Like [`list`](Self::list), but also reports when, and from which MACs, each neighbour
@@ -18,7 +20,9 @@ impl Inspection<'_> {
         traffic: &IpTraffic<'_>,
     ) -> Vec<(ListedNeighbour, Record)> {
         let answers = destinations.answers(self.gateway);
-        let rows = self.bindings.map(super::Bindings::index);
+        let rows = self
+            .bindings
+            .map(crate::diagnosis::evidence::Bindings::index);
         let with_record = |listed: ListedNeighbour| {
             let record = self.record(
                 listed.vlan,

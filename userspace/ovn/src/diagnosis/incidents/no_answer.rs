@@ -8,15 +8,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{
-    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, Neighbour, RequestTable,
-};
+use neighsteer_contract::words::{self, names};
+
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection};
 use crate::{
-    base::{
-        text::{self, names},
-        time::Millis,
+    base::time::Millis,
+    diagnosis::evidence::{
+        IpTraffic, Neighbour, RequestHistory, RequestSeries, RequestTable, is_link_local,
     },
-    diagnosis::evidence::{RequestHistory, RequestSeries, is_link_local},
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
@@ -309,7 +308,7 @@ impl Inspection<'_> {
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
                     "{name} does not answer, and {mac} is still its MAC on {}: {request_summary}",
-                    text::count(rows.len(), "gateway router")
+                    words::count(rows.len(), "gateway router")
                 ),
                 format!(
                     "{check_host_advice}; if it has a new MAC, have it announce the change ({})",
@@ -421,7 +420,7 @@ impl Inspection<'_> {
         } else {
             "neighbour solicitation"
         };
-        let requests = text::count(series.requests, kind);
+        let requests = words::count(series.requests, kind);
         let seconds = series.span_ms().div_ceil(1_000);
         let request_summary = format!("this node has sent {requests} in {seconds} s");
         if networks.is_empty() {

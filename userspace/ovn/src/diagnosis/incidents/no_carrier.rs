@@ -6,11 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::words::names;
+
 use super::{Cause, Diagnosis, Figures, Finding, bfd_down::BFD_START_MS};
 use crate::{
-    base::{text::names, time::Millis},
-    model::constants::BUFFER_TIMEOUT_MS,
-    model::topology::BridgeGroup,
+    base::time::Millis,
+    model::{constants::BUFFER_TIMEOUT_MS, topology::BridgeGroup},
 };
 
 /// How long the carrier must be down before an incident is raised, in ms. This ensures that the

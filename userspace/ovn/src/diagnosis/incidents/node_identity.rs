@@ -3,11 +3,12 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::{
-    base::text::names,
     diagnosis::evidence::{Claim, disagreements},
-    ids::Mac,
     model::{constants::BINDING_AGE_MS, gateway::Role},
 };
 

@@ -3,18 +3,21 @@
 
 use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
 
-use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names as format_list;
+
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, advice};
 use crate::{
-    base::{text::names as format_list, time::Millis},
-    diagnosis::evidence::{
-        BindingIndex, Neighbour, all_remote, is_link_local, share_load_balancing_group,
-    },
-    ids::Mac,
+    base::time::Millis,
+    diagnosis::evidence::{BindingIndex, IpTraffic, Neighbour, all_remote, is_link_local},
     mirroring::{
         mirror::Skip,
         statics::{Failover, Strategy},
     },
-    model::{constants::METER_RATE, gateway::Role},
+    model::{
+        constants::METER_RATE,
+        gateway::{Role, known_macs::share_load_balancing_group},
+    },
 };
 
 /// Grace period for routers to learn a neighbour's new MAC, in ms.

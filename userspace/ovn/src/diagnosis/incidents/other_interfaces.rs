@@ -3,8 +3,11 @@
 
 use std::net::IpAddr;
 
-use super::{ArpResponder, Cause, Diagnosis, Figures, Finding, Inspection};
-use crate::{base::text::names, ids::Mac};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::diagnosis::evidence::ArpResponder;
 
 /// The advice for an interface that answers for the node's address.
 pub(super) fn advice(interface: &str) -> String {

@@ -9,14 +9,10 @@ use std::{
     net::IpAddr,
 };
 
-use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable};
-use crate::{
-    base::{
-        text::{self, names},
-        time::Millis,
-    },
-    model::constants::METER_RATE,
-};
+use neighsteer_contract::words::{self, names};
+
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::{base::time::Millis, diagnosis::evidence::NeighborTable, model::constants::METER_RATE};
 
 /// A meter's drop count resets after this many ms without drops. Incidents stay open for the same
 /// period.
@@ -389,7 +385,7 @@ impl Drops {
         let seconds = self.last_drop_at.since(self.since).div_ceil(1_000).max(1);
         let rate_clause = self
             .rate
-            .map(|rate| format!(", which allows {} a second,", text::count(rate, "packet")))
+            .map(|rate| format!(", which allows {} a second,", words::count(rate, "packet")))
             .unwrap_or_default();
         let (effect, advice) = if limits_requests(meter) {
             let effect = "each dropped packet came from a pod and should have triggered a \
@@ -417,7 +413,7 @@ impl Drops {
             subject: meter.into(),
             what: format!(
                 "OVN's meter {meter}{rate_clause} dropped {} in {seconds} s",
-                text::count(self.packets, "packet")
+                words::count(self.packets, "packet")
             ),
             effect,
             advice,

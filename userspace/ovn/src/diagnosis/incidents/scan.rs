@@ -6,13 +6,14 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::words::names;
+
 use super::{
     Affected, AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Scope,
     finding::MAX_LISTED,
     no_answer::{REPLY_TIMEOUT_MS, WaitingFollowers},
 };
 use crate::{
-    base::text::names,
     diagnosis::evidence::{RequestSeries, RequestTable},
     model::constants::BUFFER_TIMEOUT_MS,
 };

@@ -9,11 +9,13 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Claim, Inspection, IpTraffic};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+
+use super::Inspection;
 use crate::{
-    base::{text::names, time::Millis},
-    diagnosis::evidence::{BindingIndex, all_remote},
-    ids::Mac,
+    base::time::Millis,
+    diagnosis::evidence::{BindingIndex, Claim, IpTraffic, all_remote},
     model::{constants::BINDING_AGE_MS, gateway::known_macs::is_virtual_mac},
     neighbours::Traffic,
 };

@@ -11,13 +11,13 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, IpTraffic, advice, serving_macs::silence_ms,
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words;
+
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice, serving_macs::silence_ms};
 use crate::{
-    base::{text, time::Millis},
-    diagnosis::evidence::{Attempts, BindingIndex, Claim, Neighbour, RETRY_MS},
-    ids::Mac,
+    base::time::Millis,
+    diagnosis::evidence::{Attempts, BindingIndex, Claim, IpTraffic, Neighbour, RETRY_MS},
     model::gateway::Role,
     neighbours::Traffic,
 };
@@ -371,7 +371,7 @@ impl Inspection<'_> {
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let used_by = match routers.len() {
             0 => String::new(),
-            count => format!(", used by {}", text::count(count, "gateway router")),
+            count => format!(", used by {}", words::count(count, "gateway router")),
         };
 
         let kernel_has_other_mac = self

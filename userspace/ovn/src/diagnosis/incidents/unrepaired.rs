@@ -3,8 +3,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::{Cause, Destinations, Finding, Incidents, Inspection};
-use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
+use super::{Cause, Finding, Incidents, Inspection};
+use crate::{
+    base::time::Millis, diagnosis::evidence::Destinations, model::constants::BINDING_AGE_MS,
+};
 
 /// Maximum number of findings retained per bridge. Next hops are exempt from the limit.
 const MAX_KEPT: usize = 8;

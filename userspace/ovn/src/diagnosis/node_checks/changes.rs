@@ -7,15 +7,18 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_openflow::{
+    description::PortDescription,
+    flow::InstalledFlow,
+    matching::{Match, Protocol},
+};
+
 use super::{
     FollowerReply, Subject, Traces,
     follower_replies::{is_reply_lost, unicast_frames},
     ports::{FOLLOWERS_PER_ROUND, followers_in_round},
 };
-use crate::{
-    diagnosis::audit::{TrafficKind, Translation},
-    openflow::{InstalledFlow, Match, PortDescription, Protocol},
-};
+use crate::diagnosis::audit::{TrafficKind, Translation};
 
 /// The last known state of what decides the result of a trace.
 #[derive(Clone, Debug, Default)]

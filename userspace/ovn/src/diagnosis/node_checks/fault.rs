@@ -3,10 +3,10 @@
 
 use std::{fmt::Display, net::IpAddr, sync::Arc};
 
+use neighsteer_contract::words::names;
 use serde::Serialize;
 
 use crate::{
-    base::text::names,
     diagnosis::{
         audit::FollowerNoFlood,
         incidents::{Cause, Diagnosis, Figures, Finding, Incident},

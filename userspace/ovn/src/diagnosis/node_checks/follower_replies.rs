@@ -7,10 +7,11 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::OfPort;
+
 use super::Subject;
 use crate::{
     diagnosis::audit::{Fields, TrafficKind, Translation, probes as sample_frames},
-    ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
 };
 

@@ -5,17 +5,20 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_contract::need::{Meter, Setup};
+use neighsteer_ovsdb::{
+    snapshot::Snapshot,
+    value::{Row, RowError, Uuid},
+    wire::{
+        condition::Clause,
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+    },
+};
 
-use crate::{
-    model::{
-        constants::{METER_RATE, NETWORK_KEY},
-        prefix::Prefix,
-        rows::{StringMap, Table},
-        topology::BridgeGroup,
-    },
-    ovsdb::{
-        Clause, MonitorCondition, MonitorRequest, Row, RowError, Snapshot, TableRequest, Uuid,
-    },
+use crate::model::{
+    constants::{METER_RATE, NETWORK_KEY},
+    prefix::Prefix,
+    rows::{StringMap, monitored::Table},
+    topology::BridgeGroup,
 };
 
 const ROUTER: &str = Table::LogicalRouter.name();

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_contract::words::names;
+
 use super::{Fault, fault::network_names};
 use crate::{
-    base::text::names,
     diagnosis::{evidence::Bindings, incidents::Cause},
     mirroring::mirror::GroupMembers,
     model::{routes::Routing, topology::BridgeGroup},

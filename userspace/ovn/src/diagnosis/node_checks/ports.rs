@@ -9,21 +9,26 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_contract::words::names;
+use neighsteer_openflow::{
+    flow::{Action, Flow, InstalledFlow},
+    ids::Port,
+    matching::Match,
+};
+
 use super::{
     Fault, Subject,
     fault::{Certainty, format_networks, network_names},
     probes::ALWAYS_TRACED_ROUTERS,
 };
 use crate::{
-    base::text::names,
     diagnosis::incidents::Cause,
-    ids::OfPort,
     model::{
         gateway::network_name,
         rows::Rows,
         topology::{BridgeGroup, GatewayRouter, Topology},
     },
-    openflow::{Action, Flow, InstalledFlow, Match, Port},
     steering::plan::{MANAGER_COOKIE, ManagerBehaviours},
 };
 

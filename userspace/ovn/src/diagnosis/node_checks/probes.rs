@@ -6,12 +6,13 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::OfPort;
 use neighsteer_contract::need::{Observed, Setup};
+use neighsteer_openflow::{flow::InstalledFlow, ids::Port};
 
 use super::changes::is_for_data;
 use crate::{
     diagnosis::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes},
-    ids::OfPort,
     model::{
         constants::{LOCALNET_PORT_KEY, NETWORK_KEY},
         frames::{Message, NeighbourMessage},
@@ -19,7 +20,6 @@ use crate::{
         rows::Rows,
         topology::BridgeGroup,
     },
-    openflow::{InstalledFlow, Port},
     steering::plan::MANAGER_COOKIE,
 };
 

@@ -1,5 +1,7 @@
 //! Tests how node faults are detected, promoted to incidents and cleared.
 
+use neighsteer_openflow::parse::parse_dump;
+
 use super::*;
 use crate::{
     base::time::{Millis, Now},
@@ -8,7 +10,6 @@ use crate::{
         incidents::{Cause, Diagnosis, Finding, Incidents},
     },
     fixtures::{BRIDGE_MAC, Network, Node, Recorded},
-    openflow::parse_dump,
     steering::plan::{Gates, Install, plan},
 };
 

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::OfPort;
 use neighsteer_contract::need;
 
 use super::{
@@ -22,7 +23,6 @@ use crate::{
         },
         incidents::Cause,
     },
-    ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
     steering::plan::{STARTUP_COOKIE, STEERING_PRIORITY},
 };

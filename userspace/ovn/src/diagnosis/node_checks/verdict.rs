@@ -4,8 +4,9 @@
 //! the number of networks that can be added before a frame reaches the resubmit limit.
 
 use neighsteer_contract::{
-    audit::{Limit, Verdict},
+    audit::Verdict,
     need::{Answer, Cost, Load},
+    resubmits::Limit,
 };
 
 use super::{Subject, Traces};

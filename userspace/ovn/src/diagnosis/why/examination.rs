@@ -6,14 +6,13 @@
 
 use std::sync::Arc;
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     Agent, Check, Egress, Evidence, OnWire, Outcome, Part, RowChange, StaticBinding, Steering,
     changes_note, comma_separated,
 };
-use crate::{
-    diagnosis::audit::{FollowerNoFlood, TrafficKind},
-    ids::Mac,
-};
+use crate::diagnosis::audit::{FollowerNoFlood, TrafficKind};
 
 // Indices into `Evidence::before` and `Evidence::after`, the learnt MACs around the probe.
 const ROUTER: usize = 0;

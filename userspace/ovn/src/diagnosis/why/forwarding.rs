@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use neighsteer_common::ids::Mac;
+
 use super::{Check, Evidence, Part};
-use crate::ids::Mac;
 
 impl Evidence<'_> {
     pub(super) fn check_forwarding(&self) -> Check {

@@ -7,10 +7,11 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{Check, Part, RowChange, comma_separated};
 use crate::{
     diagnosis::{audit::FollowerNoFlood, incidents::Record},
-    ids::Mac,
     model::{
         gateway::{FrameKind, Gateway, Learning, ReceivedFrame, Rejection},
         topology::BridgeGroup,

@@ -3,13 +3,12 @@
 
 use std::net::IpAddr;
 
+use neighsteer_contract::words::names;
+
 use super::{Check, Part};
-use crate::{
-    base::text::names,
-    model::{
-        gateway::{Northbound, UnusedNextHop},
-        topology::GatewayRouter,
-    },
+use crate::model::{
+    gateway::{Northbound, UnusedNextHop},
+    topology::GatewayRouter,
 };
 
 /// Returns a failed check if BFD has disabled every next hop for a route or policy. `fallback`

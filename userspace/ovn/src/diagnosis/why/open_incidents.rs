@@ -3,10 +3,11 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::{Check, Part, Route};
 use crate::{
     diagnosis::incidents::{Cause, Figures, Incident, Scope, meter_applies_to},
-    ids::Mac,
     model::{
         gateway::{Gateway, Role, network_name},
         topology::{BridgeGroup, GatewayRouter},

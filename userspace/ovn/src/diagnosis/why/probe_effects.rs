@@ -8,8 +8,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+
 use super::{Check, Part};
-use crate::{base::text::names, ids::Mac};
 
 /// The MAC that each gateway router has learnt for an address, keyed by router name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -24,11 +24,12 @@
 
 use std::cmp::Reverse;
 
+use neighsteer_common::ids::Mac;
+
 use super::{Assignment, Entry, IN_FLIGHT_MS, backoff::MIN_BACKOFF_MS, egress_traffic};
 use crate::{
     base::time::Millis,
     healing::{Frame, Node, Output, Repair, prober::Prober},
-    ids::Mac,
     model::constants::BINDING_AGE_MS,
     neighbours::{Class, NeighbourTable, Probe, Rank, Trigger, end_of_delay},
 };

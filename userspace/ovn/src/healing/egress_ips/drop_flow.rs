@@ -2,11 +2,10 @@
 //! stopped, because SNAT rules of EgressIPs that have moved may be left. ovnkube and its start
 //! scripts each use another priority and match.
 
-use crate::{
-    ids::Mac,
-    model::topology::BridgeGroup,
-    openflow::{Flow, Port, Protocol},
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{flow::Flow, ids::Port, matching::Protocol};
+
+use crate::model::topology::BridgeGroup;
 
 const ARP_REQUEST: u16 = 1;
 
@@ -36,8 +35,10 @@ pub fn drops_announcements(flow: &Flow, group: &BridgeGroup) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_openflow::parse::parse_dump;
+
     use super::*;
-    use crate::{fixtures::Recorded, openflow::parse_dump};
+    use crate::fixtures::Recorded;
 
     #[test]
     fn drop_flow_is_known_by_its_effect_at_any_priority() {

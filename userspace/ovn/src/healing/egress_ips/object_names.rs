@@ -10,11 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use super::assignments::is_object_name;
-use crate::{
-    model::{routes::Routing, topology::BridgeGroup},
-    openflow::{Action, InstalledFlow, Match},
+use neighsteer_openflow::{
+    flow::{Action, InstalledFlow},
+    matching::Match,
 };
+
+use super::assignments::is_object_name;
+use crate::model::{routes::Routing, topology::BridgeGroup};
 
 /// Which EgressIP objects to request for an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,10 +10,11 @@
 
 use std::mem;
 
+use neighsteer_common::ids::Mac;
+
 use super::{Context, Entry, MAX_PEERS, attempt::State};
 use crate::{
     healing::Node,
-    ids::Mac,
     model::constants::BINDING_AGE_MS,
     neighbours::{Probe, Rank, Trigger},
 };

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::node::Peer;
-use crate::ids::Mac;
 
 /// A host that replies to ARP requests or NS for one address.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,9 @@ use std::{
     net::IpAddr,
 };
 
-use crate::{base::time::Millis, ids::Mac};
+use neighsteer_common::ids::Mac;
+
+use crate::base::time::Millis;
 
 #[derive(Clone, Copy, Debug)]
 struct AdmittedNeighbour {

@@ -3,12 +3,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::{Row, Uuid};
+
 use super::members::Member;
-use crate::{
-    ids::Mac,
-    mirroring::writer,
-    ovsdb::{Row, Uuid},
-};
+use crate::mirroring::writer;
 
 /// The name of the southbound table of learnt bindings.
 pub const TABLE: &str = "MAC_Binding";
@@ -133,8 +132,9 @@ impl writer::HasUuid for StoredRow {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovsdb::value::{Atom, Datum};
+
     use super::*;
-    use crate::ovsdb::{Atom, Datum};
 
     fn row(port: &str, ip: &str, mac: &str) -> Row {
         let columns: Vec<Arc<str>> = COLUMNS.iter().map(|name| (*name).into()).collect();

@@ -9,12 +9,15 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     binding_row::{BindingRow, SourceBinding, StoredRow, is_other_datapath},
     binding_write::RowWrite,
     row_key::{Key, Slot},
 };
-use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
+use crate::mirroring::writer;
 
 /// Maximum number of addresses in [`Deletions`].
 const MAX_DELETIONS: usize = 4_096;

@@ -2,17 +2,16 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::{value::Uuid, wire::operation::Operation};
+
 use super::{
     binding_row::{SourceBinding, TABLE},
     decide::Need,
     members::Member,
     reasons::Reason,
 };
-use crate::{
-    ids::Mac,
-    mirroring::writer::{self, RowChange},
-    ovsdb::{Operation, Uuid},
-};
+use crate::mirroring::writer::{self, RowChange};
 
 /// An insert or an update of one `MAC_Binding` row.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
 use serde::Serialize;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     mirror_settings::Settings,
     reasons::{Reason, Skip},
 };
-use crate::{base::time::Now, ids::Mac};
+use crate::base::time::Now;
 
 /// How a follower's row for a neighbour compares with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
 use serde::{Deserialize, Serialize};
 
-use crate::{base::time::Millis, ids::Mac, mirroring::writer::Retry};
+use crate::{base::time::Millis, mirroring::writer::Retry};
 
 /// A neighbour is considered steady again once its MAC has been unchanged for this long.
 const STEADY_MS: u64 = 60_000;

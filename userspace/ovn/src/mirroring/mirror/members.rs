@@ -3,14 +3,12 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
 use serde::{Deserialize, Serialize};
 
 use super::reasons::Skip;
-use crate::{
-    ids::Mac,
-    model::topology::{AgeThreshold, BridgeGroup, GatewayRouter, OnLink},
-    ovsdb::Uuid,
-};
+use crate::model::topology::{AgeThreshold, BridgeGroup, GatewayRouter, OnLink};
 
 /// A gateway router as the mirror sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]

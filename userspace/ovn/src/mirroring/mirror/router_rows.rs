@@ -3,11 +3,13 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     binding_store::Table,
     row_key::{Key, Slot},
 };
-use crate::{ids::Mac, ovsdb::Uuid};
 
 /// Looks up MAC bindings by address for a set of routers. Construction iterates over all routers,
 /// so reuse it across lookups.

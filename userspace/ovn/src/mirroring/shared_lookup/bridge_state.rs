@@ -8,6 +8,11 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_openflow::{
+    ids::Cookie,
+    pipeline_flow::{Field, Fields, PipelineEvent, PipelineFlow},
+};
+
 use super::{
     lookup_flows::{
         self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, lookup_miss_match,
@@ -16,14 +21,7 @@ use super::{
     used_pairs::{MeterCounts, UsedPairs},
     wanted::Groups,
 };
-use crate::{
-    base::time::Millis,
-    openflow::{
-        Cookie,
-        pipeline::{Field, Fields, PipelineEvent, PipelineFlow},
-    },
-    steering::plan::LEASE_COOKIE,
-};
+use crate::{base::time::Millis, steering::plan::LEASE_COOKIE};
 
 /// OVN keeps the next hop within registers 0 to 7.
 const NEXT_HOP_REGISTER_COUNT: u8 = 8;

@@ -21,19 +21,18 @@
 
 use std::collections::BTreeSet;
 
-use super::ovn_flows::{OUTPORT, PortKeys};
-use crate::{
-    ids::Mac,
-    openflow::{
-        Cookie,
-        pipeline::{
-            Field, Fields,
-            PipelineAction::{self, Exit, OwnsFlows, PacketIn, Resubmit, Set},
-            PipelineFlow,
-        },
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    ids::Cookie,
+    pipeline_flow::{
+        Field, Fields,
+        PipelineAction::{self, Exit, OwnsFlows, PacketIn, Resubmit, Set},
+        PipelineFlow,
     },
-    steering::plan::LEASE_COOKIE,
 };
+
+use super::ovn_flows::{OUTPORT, PortKeys};
+use crate::steering::plan::LEASE_COOKIE;
 
 /// The cookie of the lookup's flows.
 pub const COOKIE: Cookie = Cookie::own(*b"look");

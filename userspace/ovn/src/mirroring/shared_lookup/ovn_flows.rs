@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::openflow::pipeline::{Field, Fields, PipelineAction, PipelineFlow};
+use neighsteer_openflow::pipeline_flow::{Field, Fields, PipelineAction, PipelineFlow};
 
 /// OVN's logical output port.
 pub(super) const OUTPORT: Field = Field::Reg(15);

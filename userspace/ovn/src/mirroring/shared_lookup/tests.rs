@@ -1,18 +1,17 @@
 //! Feeds flow monitor events and packet-ins to the shared lookup, and checks the flows it plans and
 //! the usage it reports.
 
-use super::{ovn_flows::lookup_fields, *};
-use crate::{
-    base::time::Millis,
-    openflow::{
-        Cookie,
-        pipeline::{
-            Field,
-            PipelineEvent::{self, Deleted, PacketIn, Present},
-            PipelineFlow,
-        },
+use neighsteer_openflow::{
+    ids::Cookie,
+    pipeline_flow::{
+        Field,
+        PipelineEvent::{self, Deleted, PacketIn, Present},
+        PipelineFlow,
     },
 };
+
+use super::{ovn_flows::lookup_fields, *};
+use crate::base::time::Millis;
 
 const SOURCE: PortKeys = PortKeys {
     datapath: 1,

@@ -9,15 +9,13 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::ids::Cookie;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    ids::Mac,
-    model::{
-        rows::Rows,
-        topology::{BridgeGroup, GatewayRouter},
-    },
-    openflow::Cookie,
+use crate::model::{
+    rows::Rows,
+    topology::{BridgeGroup, GatewayRouter},
 };
 
 /// The groups by external bridge.

@@ -7,10 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
 use serde::Serialize;
 
 use super::warning::Warning;
-use crate::ids::Mac;
 
 /// The desired state of the followers' static bindings for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

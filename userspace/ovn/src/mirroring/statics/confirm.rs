@@ -12,8 +12,9 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{Failover, StaticBindings, WantedBinding, WantedBindings};
-use crate::ids::Mac;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {

@@ -3,17 +3,16 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     Mode, Owner, Reason, RowWrite, StaticRow, Treatment as RouterState,
     address_claims::WantedBinding,
     known_ports::{Key, PortId},
     wanted::BridgeBindings,
 };
-use crate::{
-    ids::Mac,
-    mirroring::writer::{HasUuid, Table},
-    ovsdb::Uuid,
-};
+use crate::mirroring::writer::{HasUuid, Table};
 
 /// The reason for deleting a row when the port has another one for the same address.
 const DUPLICATE_ROW: Reason = Reason::Double;

@@ -9,7 +9,8 @@
 //! * The MAC is in upper case. OVN-Kubernetes updates rows in place using lower case, so a row that
 //!   it takes over loses the mark even if the MAC is unchanged.
 
-use crate::{ids::Mac, ovsdb::Uuid};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
 
 /// The marker stored in bytes 6 to 9 of every UUID that we generate.
 const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];

@@ -53,8 +53,7 @@ pub use confirm::Confirmations;
 pub(crate) use keep_or_delete::StoredRow;
 pub use machine::{ConflictingRow, StaticBindings};
 pub use mark::{Owner, marked_mac, marked_uuid};
-pub use node_macs::Failover;
-pub use node_macs::{NodeChange, NodeMacs};
+pub use node_macs::{Failover, NodeChange, NodeMacs};
 pub use recompute::{conflicting_rows, recompute};
 pub use static_row::{COLUMNS, StaticRow, TABLE};
 pub use static_settings::{Mode, Settings};
@@ -66,5 +65,3 @@ pub use unmarked_rows::claim_unmarked_rows;
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, rows_wanted, wanted};
 pub use warning::Warning;
 pub use write_counters::{Counters, Writes};
-
-pub use crate::model::masquerade::Masquerade;

@@ -8,8 +8,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{WantedBinding, WantedBindings};
-use crate::{base::time::Millis, ids::Mac, neighbours::StaticBinding};
+use crate::{base::time::Millis, neighbours::StaticBinding};
 
 /// A bridge, and a node's address on its network.
 type Key = (Arc<str>, IpAddr);

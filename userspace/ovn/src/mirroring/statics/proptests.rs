@@ -3,19 +3,17 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
 use proptest::{prelude::*, sample::select};
 
 use super::{
     Mode, RowOperation, Settings, Treatment, WantedBinding,
     tests::{Harness, MAC_A, MAC_B, target, uuid, wanted_bindings},
 };
-use crate::{
-    ids::Mac,
-    mirroring::{
-        statics::{RowWrite, Target, tests::server::Notification},
-        writer::FailureKind,
-    },
-    ovsdb::Uuid,
+use crate::mirroring::{
+    statics::{RowWrite, Target, tests::server::Notification},
+    writer::FailureKind,
 };
 
 /// Node addresses (one in two spellings), two masquerade addresses, and an invalid address.

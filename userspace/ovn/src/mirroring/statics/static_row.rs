@@ -2,12 +2,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::{Row, Uuid};
+
 use super::mark::{Owner, owner};
-use crate::{
-    ids::Mac,
-    mirroring::mirror::{RowSkip, logical_port},
-    ovsdb::{Row, Uuid},
-};
+use crate::mirroring::mirror::{RowSkip, logical_port};
 
 /// The name of the northbound table of static bindings.
 pub const TABLE: &str = "Static_MAC_Binding";

@@ -5,17 +5,18 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::{
+    value::Uuid,
+    wire::{condition::Clause, operation::Operation},
+};
 use serde::Serialize;
 
 use super::{
     mark::{marked_mac, marked_uuid, upper_case_mac},
     static_row::TABLE,
 };
-use crate::{
-    ids::Mac,
-    mirroring::writer::{self, RowChange},
-    ovsdb::{Clause, Operation, Uuid},
-};
+use crate::mirroring::writer::{self, RowChange};
 
 /// Why a row is written or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

@@ -6,14 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovsdb::value::Uuid;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    model::{
-        rows::{Rows, Table},
-        topology::{LocalRouter, SkipReason, Topology},
-    },
-    ovsdb::Uuid,
+use crate::model::{
+    rows::{Rows, monitored::Table},
+    topology::{LocalRouter, SkipReason, Topology},
 };
 
 /// A router port's role, which determines whether our static bindings are inserted, maintained,

@@ -8,11 +8,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{Owner, StaticRow};
-use crate::{
-    ids::Mac,
-    model::{masquerade::Masquerade, topology::LocalRouter},
-};
+use crate::model::{masquerade::Masquerade, topology::LocalRouter};
 
 /// A binding that an older release may have written to every follower on a bridge.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,13 +107,14 @@ pub fn claim_unmarked_rows(
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovsdb::value::Uuid;
+
     use super::*;
     use crate::{
         base::time::Millis,
         fixtures::{Network, Node},
         mirroring::statics::{Mode, StaticBindings},
         model::topology::local_routers,
-        ovsdb::Uuid,
     };
 
     #[derive(Clone, Copy, PartialEq, Eq)]

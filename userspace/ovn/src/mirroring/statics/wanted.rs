@@ -10,19 +10,18 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{
     Strategy, Target, Treatment,
     address_claims::{Claims, WantedBinding},
     warning::Warning,
 };
-use crate::{
-    ids::Mac,
-    model::{
-        masquerade::Masquerade,
-        nodes::{Inventory, Node, Problem, UplinkState},
-        prefix::Prefix,
-        topology::{LocalRouter, Topology},
-    },
+use crate::model::{
+    masquerade::Masquerade,
+    nodes::{Inventory, Node, Problem, UplinkState},
+    prefix::Prefix,
+    topology::{LocalRouter, Topology},
 };
 
 /// The static bindings that one bridge's followers need.

@@ -27,7 +27,7 @@ pub enum Warning {
     /// Several nodes report one address with different MACs.
     #[error(
         "nodes {} report different MACs for {ip}; existing bindings are unchanged",
-        crate::base::text::names(nodes)
+        neighsteer_contract::words::names(nodes)
     )]
     Conflict {
         /// The address.
@@ -71,7 +71,7 @@ pub enum Warning {
     /// Several nodes report this node's chassis.
     #[error(
         "nodes {} report the chassis of this node; assuming that this node is {chosen}",
-        crate::base::text::names(nodes)
+        neighsteer_contract::words::names(nodes)
     )]
     SameChassis {
         /// The nodes.

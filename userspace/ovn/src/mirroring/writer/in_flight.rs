@@ -9,10 +9,12 @@ use std::{
     ops::RangeBounds,
 };
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     Backoffs, Batch, BatchId, Errors, Failure, FailureKind, Guard, Retry, RowChange, RowOperation,
 };
-use crate::{base::time::Millis, ovsdb::Uuid};
+use crate::base::time::Millis;
 
 /// The maximum time to pause all writes after failures that were not caused by a particular row.
 const MAX_PAUSE_MS: u64 = 30_000;

@@ -7,8 +7,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use hashbrown::HashTable;
-
-use crate::ovsdb::Uuid;
+use neighsteer_ovsdb::value::Uuid;
 
 /// A row that can be identified by UUID.
 pub(crate) trait HasUuid {
@@ -163,8 +162,10 @@ fn mix_bits(bits: impl Into<u64>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_common::ids::Mac;
+
     use super::*;
-    use crate::{ids::Mac, mirroring::statics::StoredRow};
+    use crate::mirroring::statics::StoredRow;
 
     fn uuid(number: u128) -> Uuid {
         Uuid(uuid::Uuid::from_u128(number))

@@ -3,15 +3,18 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    model::rows::Table,
-    ovsdb::{
-        Datum, ErrorKind, Operation, OperationResult, TransactError, Uuid,
-        details::{identical_values, nonexistent_row},
+use neighsteer_ovsdb::{
+    details::{identical_values, nonexistent_row},
+    error::TransactError,
+    value::{Datum, Uuid},
+    wire::{
+        operation::Operation,
+        outcome::{ErrorKind, OperationResult},
     },
 };
+use serde::{Deserialize, Serialize};
+
+use crate::model::rows::monitored::Table;
 
 /// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

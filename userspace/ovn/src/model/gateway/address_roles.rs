@@ -6,11 +6,10 @@ use std::{
     sync::LazyLock,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{Gateway, role::Role};
-use crate::{
-    ids::Mac,
-    model::{masquerade::Masquerade, routes::NextHop},
-};
+use crate::model::{masquerade::Masquerade, routes::NextHop};
 
 /// The default OVN-Kubernetes masquerade subnets. Other nodes may use these even if this node is
 /// configured differently.

@@ -3,12 +3,11 @@
 
 use std::net::IpAddr;
 
-use crate::{
-    ids::Mac,
-    model::{
-        gateway::{FrameKind, Gateway, ReceivedFrame},
-        topology::BridgeGroup,
-    },
+use neighsteer_common::ids::Mac;
+
+use crate::model::{
+    gateway::{FrameKind, Gateway, ReceivedFrame},
+    topology::BridgeGroup,
 };
 
 const ETHERTYPE_VLAN: [u8; 2] = [0x81, 0x00];

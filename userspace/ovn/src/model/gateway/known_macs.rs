@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 /// The MAC bindings for one IP address across all routers on a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,10 +9,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use neighsteer_common::{Bytes, Kind, ParsedHeaders};
+use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, ids::Mac, verdict::Kind};
 
 use super::{Gateway, Role};
-use crate::ids::Mac;
 
 // The layout of the Ethernet header.
 const SOURCE_MAC_OFFSET: usize = 6;

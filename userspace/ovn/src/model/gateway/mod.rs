@@ -7,14 +7,16 @@
 //! * [`network_name`] and [`network_of_router`] map OVN names to Kubernetes names.
 
 mod address_roles;
-pub(crate) mod announcement;
-pub(crate) mod known_macs;
+pub mod announcement;
+pub mod known_macs;
 mod learning;
 mod network_names;
 mod pod_path;
 mod role;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use neighsteer_common::ids::Mac;
 
 pub(crate) use self::pod_path::UnusedNextHop;
 pub use self::{
@@ -23,13 +25,10 @@ pub use self::{
     pod_path::{Northbound, Path, Pod},
     role::Role,
 };
-pub use crate::model::routes::NextHops;
-use crate::{
-    ids::Mac,
-    model::{
-        rows::Rows,
-        topology::{BridgeGroup, OnLink},
-    },
+use crate::model::{
+    routes::NextHops,
+    rows::Rows,
+    topology::{BridgeGroup, OnLink},
 };
 
 /// External network configuration shared by the gateway routers on a bridge: MAC, VLAN, addresses

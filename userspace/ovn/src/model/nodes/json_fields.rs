@@ -4,10 +4,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
 use super::Problem;
-use crate::{ids::Mac, model::prefix::Prefix};
+use crate::model::prefix::Prefix;
 
 /// Length limit for values quoted in error messages. Annotations can be as large as 256 KiB.
 const MAX_QUOTED_CHARS: usize = 80;

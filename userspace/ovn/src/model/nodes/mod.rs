@@ -12,15 +12,16 @@ mod proptests;
 #[cfg(test)]
 mod tests;
 
-pub use json_fields::ObjectError;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
 };
 
-use crate::{ids::Mac, model::prefix::Prefix};
+pub use json_fields::ObjectError;
+use neighsteer_common::ids::Mac;
+
+use crate::model::prefix::Prefix;
 
 /// The nodes and uplinks of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

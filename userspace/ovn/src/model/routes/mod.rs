@@ -16,15 +16,14 @@ pub(crate) mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_ovsdb::value::{Row, Uuid};
+
 pub use self::{next_hops::NextHops, route_monitor::Routing};
 pub(crate) use self::{
     next_hops::{NextHop, Outage},
     route_rows::{BfdSession, Policy, Router, RouterPort, Snat},
 };
-use crate::{
-    model::{rows::Table, static_route::Route},
-    ovsdb::{Row, Uuid},
-};
+use crate::model::{rows::monitored::Table, static_route::Route};
 
 // Table names.
 pub(crate) const ROUTER: &str = Table::LogicalRouter.name();

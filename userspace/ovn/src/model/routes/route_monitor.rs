@@ -12,18 +12,21 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    model::{
-        routes::{
-            ADDRESS_SET, BFD, ENCAP, NAT, POLICY, ROUTE, ROUTER, Router, Routes,
-            route_rows::NODE_SETS,
-        },
-        rows::Rows,
-        topology::BridgeGroup,
+use neighsteer_ovsdb::{
+    cache::Change,
+    value::{Atom, Datum, Uuid},
+    wire::{
+        condition::{Clause, Function},
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
     },
-    ovsdb::{
-        Atom, Change, Clause, Datum, Function, MonitorCondition, MonitorRequest, TableRequest, Uuid,
+};
+
+use crate::model::{
+    routes::{
+        ADDRESS_SET, BFD, ENCAP, NAT, POLICY, ROUTE, ROUTER, Router, Routes, route_rows::NODE_SETS,
     },
+    rows::Rows,
+    topology::BridgeGroup,
 };
 
 /// A next hop as `(address, carries_ipv4)`. The address doesn't imply the family of the traffic,

@@ -3,9 +3,10 @@
 
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
-use crate::{
-    model::{constants::NETWORK_KEY, prefix::Prefix, rows::StaticRoute, static_route::Route},
-    ovsdb::{Row, Uuid},
+use neighsteer_ovsdb::value::{Row, Uuid};
+
+use crate::model::{
+    constants::NETWORK_KEY, prefix::Prefix, rows::StaticRoute, static_route::Route,
 };
 
 /// A row in the `Logical_Router` table.

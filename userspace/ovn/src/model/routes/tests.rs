@@ -3,6 +3,8 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_ovsdb::{cache::Change, value::Datum};
+
 use super::{
     route_rows::{NODE_SET_NAME, OWNER_TYPE},
     *,
@@ -15,7 +17,6 @@ use crate::{
         routes::Routing,
         topology::BridgeGroup,
     },
-    ovsdb::{Change, Datum},
 };
 
 /// Test addresses for one IP family.

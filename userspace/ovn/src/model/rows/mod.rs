@@ -1,7 +1,7 @@
 //! Defines which OVSDB tables and columns the agent monitors, and parses their rows into typed
 //! structs. This module does no I/O.
 
-mod monitored;
+pub mod monitored;
 mod store;
 mod typed_rows;
 mod vlans;
@@ -9,7 +9,6 @@ mod vlans;
 #[cfg(test)]
 mod tests;
 
-pub use monitored::{Database, Table, monitored};
 pub use store::{Applied, Rows};
 pub use typed_rows::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,

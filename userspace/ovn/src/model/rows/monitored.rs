@@ -3,7 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::ovsdb::{Atom, Clause, Datum, Function, MonitorCondition, MonitorRequest, TableRequest};
+use neighsteer_ovsdb::{
+    value::{Atom, Datum},
+    wire::{
+        condition::{Clause, Function},
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
+    },
+};
 
 /// One of the OVS or OVN databases that the agent reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

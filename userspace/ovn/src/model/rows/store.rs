@@ -3,14 +3,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::{Row, RowError, Uuid};
+
 use super::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
-    LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, Table, typed_rows,
+    LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, typed_rows,
 };
-use crate::{
-    ids::Mac,
-    ovsdb::{Row, RowError, Uuid},
-};
+use crate::model::rows::monitored::Table;
 
 /// The effect of [`Rows::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,17 @@
 //! Tests row parsing, change detection and monitor request construction.
 
-use super::*;
+use neighsteer_ovsdb::{
+    value::Datum,
+    wire::{
+        condition::{Clause, Function},
+        monitor::MonitorCondition,
+    },
+};
+
+use super::{monitored::monitored, *};
 use crate::{
     fixtures::{map, number, row, text, uuid},
-    ovsdb::{Clause, Datum, Function, MonitorCondition},
+    model::rows::monitored::{Database, Table},
 };
 
 #[test]

@@ -3,11 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_ovsdb::value::{Row, RowError, Uuid};
+
 use super::PortVlans;
-use crate::{
-    ids::{Mac, OfPort},
-    ovsdb::{Row, RowError, Uuid},
-};
 
 /// A string-to-string map column, such as `external_ids`.
 pub type StringMap = BTreeMap<Arc<str>, Arc<str>>;

@@ -1,7 +1,7 @@
 //! Models how the `NORMAL` action adds, strips and filters VLAN tags on a port. See
 //! ovs-vswitchd.conf.db(5).
 
-use crate::ovsdb::{Atom, Datum, Row};
+use neighsteer_ovsdb::value::{Atom, Datum, Row};
 
 /// A port's `vlan_mode`, `tag` and `trunks` settings. VLAN 0 represents untagged frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

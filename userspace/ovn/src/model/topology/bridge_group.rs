@@ -3,15 +3,15 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use neighsteer_common::Policy;
+use neighsteer_common::{
+    ids::{Mac, OfPort},
+    policy::Policy,
+};
+use neighsteer_ovsdb::value::Uuid;
 
 use super::{
     age_threshold::AgeThreshold, host_endpoint::HostEndpoint, ingress_port::IngressPort,
     on_link::OnLink, uplink_path::UplinkPath,
-};
-use crate::{
-    ids::{Mac, OfPort},
-    ovsdb::Uuid,
 };
 
 /// A set of gateway routers that share a bridge and a MAC address.

@@ -5,13 +5,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
+
 use super::{IngressPort, SkipReason};
-use crate::{
-    ids::{Mac, OfPort},
-    model::{
-        constants::LOCALNET_PORT_KEY,
-        rows::{Bridge, Interface, Port, Rows},
-    },
+use crate::model::{
+    constants::LOCALNET_PORT_KEY,
+    rows::{Bridge, Interface, Port, Rows},
 };
 
 /// The maximum number of ports that [`BridgeView::other_ports`] returns.

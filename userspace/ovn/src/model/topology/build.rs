@@ -11,22 +11,19 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     AgeThreshold, Dpu, GatewayRouter, HostAnswers, HostQuery, Incumbents, SkipReason, Skipped,
     Topology, bridge_ports::BridgeView,
 };
-use crate::{
-    model::{
-        constants::{
-            AGE_THRESHOLD_OPTION, EXTERNAL_PORT_PREFIX, GATEWAY_ROUTER_PREFIX, NETWORK_KEY,
-            SYSTEM_ID_KEY,
-        },
-        prefix::Prefix,
-        rows::{
-            LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows,
-        },
+use crate::model::{
+    constants::{
+        AGE_THRESHOLD_OPTION, EXTERNAL_PORT_PREFIX, GATEWAY_ROUTER_PREFIX, NETWORK_KEY,
+        SYSTEM_ID_KEY,
     },
-    ovsdb::Uuid,
+    prefix::Prefix,
+    rows::{LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows},
 };
 
 /// A router's primary external port name has no extra prefix.
@@ -368,7 +365,7 @@ impl<'a> Builder<'a> {
                 name: Arc::clone(&router.name),
                 network: network.cloned(),
                 external_port: Arc::clone(&external.name),
-                external_mac: crate::ids::Mac::from_column(&external.mac).ok(),
+                external_mac: neighsteer_common::ids::Mac::from_column(&external.mac).ok(),
                 datapath: self.datapath(router_uuid, &external.name).ok().flatten(),
                 patch_port: patch.name,
                 ofport: patch.ofport,

@@ -5,8 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Dpu, HostEndpoint, HostEvidence, IngressPort, SkipReason, bridge_ports::BridgeView};
-use crate::{base::text::names, ids::Mac, openflow::Port};
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
+use neighsteer_openflow::ids::Port;
+
+use super::{Dpu, HostEvidence, IngressPort, SkipReason, bridge_ports::BridgeView};
+use crate::model::topology::host_endpoint::HostEndpoint;
 
 /// The inputs of the decision for one bridge. `LOCAL` goes by the bridge's name.
 pub(super) struct HostChoice<'v, 'a> {

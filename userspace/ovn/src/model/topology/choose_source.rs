@@ -9,16 +9,15 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{
-    BridgeGroup, GatewayRouter, HostEndpoint, HostQuery, Incumbents, OnLink, SkipReason, Skipped,
+    BridgeGroup, GatewayRouter, HostQuery, Incumbents, OnLink, SkipReason, Skipped,
     build::{Builder, Member},
     choose_host::HostChoice,
     uplink,
 };
-use crate::{
-    ids::Mac,
-    model::{prefix::Prefix, static_route::Route},
-};
+use crate::model::{prefix::Prefix, static_route::Route, topology::host_endpoint::HostEndpoint};
 
 impl Builder<'_> {
     pub(super) fn build_groups(

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::build::{Builder, EGRESS_GATEWAY_PREFIX, PRIMARY_PREFIX};
-use crate::{
-    model::{
-        constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
-        rows::Rows,
-    },
-    ovsdb::Uuid,
+use crate::model::{
+    constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
+    rows::Rows,
 };
 
 /// A gateway router's port on a physical network.

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::ids::Port;
 use serde::Serialize;
-
-use crate::{ids::OfPort, openflow::Port};
 
 /// The bridge port that connects to the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -5,11 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    ids::Mac,
-    model::constants::OVNKUBE_COOKIE,
-    openflow::{Action, InstalledFlow, Port, unixctl::FdbEntry},
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    flow::{Action, InstalledFlow},
+    ids::Port,
+    unixctl::FdbEntry,
 };
+
+use crate::model::constants::OVNKUBE_COOKIE;
 
 /// The table and priority of ovnkube-node's flow that sends the node's MAC to the host after
 /// conntrack. Every release since v1.0 has it on each bridge with an uplink.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::ids::OfPort;
+use neighsteer_common::ids::OfPort;
 
 /// A bridge port that receives ARP and NDP traffic from neighbours. This is either the uplink or a
 /// secondary localnet patch port.

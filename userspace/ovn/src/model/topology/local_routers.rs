@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::build::{self, Builder};
-use crate::{
-    model::{
-        constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
-        prefix::Prefix,
-        rows::Rows,
-    },
-    ovsdb::Uuid,
+use crate::model::{
+    constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
+    prefix::Prefix,
+    rows::Rows,
 };
 
 /// A gateway router on this chassis. It may not have a patch port or belong to a group.

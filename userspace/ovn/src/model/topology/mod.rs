@@ -17,7 +17,7 @@ mod choose_host;
 mod choose_source;
 mod dpu;
 mod external_ports;
-pub(crate) mod host_endpoint;
+pub mod host_endpoint;
 mod host_evidence;
 mod ingress_port;
 mod local_routers;
@@ -33,14 +33,11 @@ mod uplink_path;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use crate::model::prefix::{ParsePrefixError, Prefix};
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
-pub use build::build_with_answers;
-pub use build::{build, build_on_dpu, is_mapped};
+pub use build::{build, build_on_dpu, build_with_answers, is_mapped};
 pub use dpu::Dpu;
 pub use external_ports::{ExternalPort, external_ports};
-pub use host_endpoint::HostEndpoint;
 pub use host_evidence::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows};
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};

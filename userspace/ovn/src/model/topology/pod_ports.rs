@@ -1,13 +1,12 @@
 //! Filters out row changes caused by pods starting and stopping. These can't affect the topology,
 //! and a rebuild costs O(networks × nodes).
 
+use neighsteer_ovsdb::value::{Row, Uuid};
+
 use super::build::is_mapped;
-use crate::{
-    model::{
-        constants::DEFAULT_INTEGRATION_BRIDGE,
-        rows::{Applied, Bridge, LogicalSwitch, Rows, Table},
-    },
-    ovsdb::{Row, Uuid},
+use crate::model::{
+    constants::DEFAULT_INTEGRATION_BRIDGE,
+    rows::{Applied, Bridge, LogicalSwitch, Rows, monitored::Table},
 };
 
 /// Like [`Rows::apply`], but returns `Unchanged` if the update only touches unmonitored logical

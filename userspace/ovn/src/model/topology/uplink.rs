@@ -9,17 +9,15 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_common::Policy;
+use neighsteer_common::policy::Policy;
+use neighsteer_contract::words::names;
 
 use super::{
     BridgeGroup, IngressPort, SkipReason,
     bridge_ports::BridgeView,
     uplink_path::{MAX_MEMBERS, UplinkPath},
 };
-use crate::{
-    base::text::names,
-    model::rows::{Bridge, Interface, Port, Rows},
-};
+use crate::model::rows::{Bridge, Interface, Port, Rows};
 
 /// The VLAN ID that stands for untagged frames.
 const UNTAGGED: u16 = 0;

@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use neighsteer_common::MessageRole;
+use neighsteer_common::{ids::Mac, neighbour::MessageRole};
 
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 /// The window within which packet-ins may be reordered.
 const REORDER_MS: u64 = 10;

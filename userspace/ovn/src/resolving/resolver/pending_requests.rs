@@ -7,8 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::OfPort;
+
 use super::{Frame, RETRY_MS};
-use crate::{base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS};
+use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// The maximum number of pending addresses per port. The limit is per port so that a scanning
 /// tenant only evicts its own requests.

@@ -6,9 +6,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::ids::{Mac, OfPort};
+
 use crate::{
     base::time::Now,
-    ids::{Mac, OfPort},
     mirroring::mirror::Mirror,
     model::{
         gateway::announcement::Announcement,

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{base::time::Millis, ids::OfPort};
+use neighsteer_common::ids::OfPort;
+
+use crate::base::time::Millis;
 
 /// The sustained rate limit for each port, expressed as the interval between NS.
 const INTERVAL_MS: u64 = 2;

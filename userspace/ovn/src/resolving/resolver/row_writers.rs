@@ -9,8 +9,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::OfPort;
+
 use super::Frame;
-use crate::{base::time::Millis, ids::OfPort, model::constants::METER_RATE};
+use crate::{base::time::Millis, model::constants::METER_RATE};
 
 /// How long OVN's meter takes to refill from empty.
 const REFILL_MS: u64 = 1_000;

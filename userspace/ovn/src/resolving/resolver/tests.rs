@@ -9,6 +9,8 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::{Mac, OfPort};
+
 use super::{
     Frame,
     PacketOut::{self, Reply, Request},
@@ -21,7 +23,6 @@ use super::{
 use crate::{
     base::time::Millis,
     fixtures::{Network, Node},
-    ids::{Mac, OfPort},
     model::{
         constants::BUFFER_TIMEOUT_MS,
         frames::{Message, NeighbourMessage},

@@ -13,7 +13,13 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
+use neighsteer_common::{
+    classify::ParsedHeaders,
+    frame::Bytes,
+    ids::{Mac, OfPort},
+    neighbour::MessageRole,
+};
+use neighsteer_openflow::{ids::Port, packet_in_rate::PACKET_IN_RATE};
 use serde::Serialize;
 
 use super::{
@@ -26,14 +32,12 @@ use super::{
 };
 use crate::{
     base::time::Millis,
-    ids::{Mac, OfPort},
     model::{
         frames::NeighbourMessage,
         gateway::{Gateway, announcement::Announcement},
         topology::BridgeGroup,
     },
     neighbours::Stray,
-    openflow::{PACKET_IN_RATE, Port},
 };
 
 /// How long a cached reply can be used to answer requests.

@@ -12,11 +12,18 @@ use std::{
     sync::Arc,
 };
 
-use super::{RATE, Routers};
-use crate::{
-    model::{constants::ARP_RESOLVE, rows::Table},
-    ovsdb::{Clause, Datum, MonitorRequest, Operation, Row, Snapshot, TableRequest, Uuid},
+use neighsteer_ovsdb::{
+    snapshot::Snapshot,
+    value::{Datum, Row, Uuid},
+    wire::{
+        condition::Clause,
+        monitor::{MonitorRequest, TableRequest},
+        operation::Operation,
+    },
 };
+
+use super::{RATE, Routers};
+use crate::model::{constants::ARP_RESOLVE, rows::monitored::Table};
 
 const ROUTER: &str = Table::LogicalRouter.name();
 const POLICY: &str = "Copp";

@@ -3,14 +3,13 @@
 //! ovnkube-node's fan-out flow copies frames for the routers' shared MAC to every router. Our flows
 //! sit above it, so they must treat VLAN tags, conntrack and port order as that release does.
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::flow::{Action, Flow};
+
 use super::{
     bridge_plan::BridgePlan,
     manager_behaviours::{Behaviour, CONNTRACK_PRIORITY, ManagerBehaviours},
     steering_flows::FAN_OUT_OVERRIDE_PRIORITY,
-};
-use crate::{
-    ids::Mac,
-    openflow::{Action, Flow},
 };
 
 impl BridgePlan {

@@ -3,11 +3,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{flow::Flow, unixctl::FdbEntry};
+
 use super::{service_scope::ServiceScope, static_fdb::StaticFdb};
-use crate::{
-    ids::OfPort,
-    openflow::{Flow, unixctl::FdbEntry},
-};
 
 /// The desired state of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! OpenFlow cookies that identify which flows belong to neighsteer and which to ovnkube-node.
 
-use crate::{model::constants::OVNKUBE_COOKIE, openflow::Cookie};
+use neighsteer_openflow::ids::Cookie;
+
+use crate::model::constants::OVNKUBE_COOKIE;
 
 /// The cookie for planned flows (`neighstr` in ASCII). It is distinct from the cookies that
 /// OVN-Kubernetes uses (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and per-service hashes).

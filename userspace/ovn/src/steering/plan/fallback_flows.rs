@@ -6,6 +6,14 @@
 //! to the flagged ports. While the agent is steering, each one is overridden by a flow one priority
 //! higher that performs a plain flood. The overrides are removed when the steering lease expires.
 
+use neighsteer_openflow::{
+    changes::FlowChanges,
+    extra_action::ExtraAction,
+    flow::{Action, Flow, InstalledFlow},
+    lasting::pcp_flow,
+    matching::Match,
+};
+
 use super::{
     bridge_plan::BridgePlan,
     cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE},
@@ -15,9 +23,6 @@ use super::{
     static_fdb::StaticFdb,
     steering_flows::{NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, arp, icmpv6},
     steering_lease::{LEASE_COOKIE, lease_and_spacer},
-};
-use crate::openflow::{
-    self, Action, ExtraAction, Flow, FlowChanges, InstalledFlow, Match, pcp_flow,
 };
 
 const INGRESS_TABLE: u8 = 0;
@@ -39,7 +44,7 @@ pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChang
         let has_cookie = |flow: &&Flow| flow.cookie == cookie;
         let desired: Vec<Flow> = desired.iter().filter(has_cookie).cloned().collect();
         let installed = installed.iter().map(|entry| &entry.flow).filter(has_cookie);
-        let changes = openflow::diff(cookie, &desired, installed);
+        let changes = neighsteer_openflow::changes::diff(cookie, &desired, installed);
         combined.delete.extend(changes.delete);
         combined.add.extend(changes.add);
     }

@@ -9,15 +9,17 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    flow::{Action, Flow},
+    matching::Match,
+};
+
 use super::steering_flows::{
     self, ARP_REQUEST, NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, ROUTER_ADVERTISEMENT, arp,
     flow, icmpv6,
 };
-use crate::{
-    ids::OfPort,
-    model::topology::BridgeGroup,
-    openflow::{Action, Flow, Match},
-};
+use crate::model::topology::BridgeGroup;
 
 /// The priority of the flow that sends all frames for the shared MAC to every router.
 pub(super) const FAN_OUT_PRIORITY: u16 = 10;

@@ -1,7 +1,7 @@
 //! Defines the resolver's leases. A lease is a learnt flow with a short timeout that enables
 //! packet-ins for as long as the agent keeps renewing it.
 
-use crate::openflow::{Cookie, Lease};
+use neighsteer_openflow::{ids::Cookie, lease::Lease};
 
 /// The hard timeout of a lease, in seconds since its last renewal.
 const LEASE_TIMEOUT: u16 = 2;

@@ -6,16 +6,20 @@
 
 use std::collections::BTreeSet;
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    event::FlowEvent,
+    flow::{Action, Flow, InstalledFlow},
+    ids::Port,
+    matching::Protocol,
+};
+
 use super::{
     cookies::MANAGER_COOKIE,
     fan_out::{ANNOUNCEMENT_PRIORITY, FAN_OUT_PRIORITY, NODE_ADDRESS_PRIORITY, UNTRACKED_PRIORITY},
     steering_flows::{NEIGHBOR_ADVERTISEMENT, STEERING_PRIORITY},
 };
-use crate::{
-    ids::OfPort,
-    model::topology::{BridgeGroup, host_endpoint::host_port},
-    openflow::{Action, Flow, FlowEvent, InstalledFlow, Port, Protocol},
-};
+use crate::model::topology::{BridgeGroup, host_endpoint::host_port};
 
 /// The priority of ovnkube-node's flows that send incoming IP to conntrack and table 1.
 pub(super) const CONNTRACK_PRIORITY: u16 = 50;

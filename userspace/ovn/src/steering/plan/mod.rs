@@ -27,24 +27,23 @@ mod tests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-pub(crate) use self::cookies::STARTUP_COOKIE;
-pub use crate::model::topology::host_endpoint::host_port;
 pub use bridge_plan::BridgePlan;
-pub use cookies::{COOKIE, MANAGER_COOKIE};
-pub use cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
+pub use cookies::{COOKIE, FALLBACK_COOKIE, MANAGER_COOKIE, OVERRIDE_COOKIE};
 pub use fallback_flows::fallback_diff;
 pub use gates::{GateError, Gates, Install};
 pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 pub use manager_behaviours::ManagerBehaviours;
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    changes::FlowChanges,
+    flow::{Flow, InstalledFlow},
+};
 pub use no_flood::{PortChanges, port_changes};
 pub use other_programs::{awaits_manager, conflicting_flows, is_steered_by_others, manager_flows};
-pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
-pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
+pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID};
 pub use request_flows::{BYPASS_TIMEOUT, flood_bypass};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
-pub use service_scope::BYPASS_PRIORITY;
-pub use service_scope::ServiceScope;
-pub use service_scope::is_service_priority;
+pub use service_scope::{BYPASS_PRIORITY, ServiceScope, is_service_priority};
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
 pub(crate) use steering_flows::{REPLIES_TABLE, is_neighsteer_extension};
@@ -52,11 +51,8 @@ pub use steering_lease::{
     LEASE_COOKIE, idle_timeout, lease_and_spacer, steering_lease_flow, steering_renewal,
 };
 
-use crate::{
-    ids::OfPort,
-    model::topology::{BridgeGroup, IngressPort},
-    openflow::{self, Flow, FlowChanges, InstalledFlow},
-};
+pub(crate) use self::cookies::STARTUP_COOKIE;
+use crate::model::topology::{BridgeGroup, IngressPort, host_endpoint::host_port};
 
 /// Plans one bridge. The result does not depend on the order of the group's ports and addresses.
 ///
@@ -144,7 +140,7 @@ pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     // comes last in the list. Put the foreign flows last, so that they are reported.
     let mut installed: Vec<&Flow> = installed.iter().map(|entry| &entry.flow).collect();
     installed.sort_by_key(|flow| flow.cookie != COOKIE);
-    let mut changes = openflow::diff(COOKIE, desired, installed);
+    let mut changes = neighsteer_openflow::changes::diff(COOKIE, desired, installed);
     // A newly created bridge already has a catch-all flow.
     let catch_all = steering_flows::catch_all();
     let is_catch_all =

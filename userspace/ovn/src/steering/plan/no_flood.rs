@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::description::PortDescription;
+
 use super::BridgePlan;
-use crate::{ids::OfPort, openflow::PortDescription};
 
 /// No-flood flags to write, and ports that were not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

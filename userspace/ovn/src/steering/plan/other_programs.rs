@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_openflow::flow::InstalledFlow;
+
 use super::{BridgePlan, COOKIE, cookies::MANAGER_COOKIES, diff, is_steering};
-use crate::openflow::InstalledFlow;
 
 /// Summarises the OVN-Kubernetes flows on a bridge, e.g.
 /// `130 flows with cookie 0xdeff105, 2 with 0x304`, or returns `None` if there are none. Such flows

@@ -1,7 +1,7 @@
 //! Controller IDs and meters used to queue and rate-limit packet-ins. Each meter allows
-//! [`PACKET_IN_RATE`](crate::openflow::PACKET_IN_RATE) frames per second.
+//! [`PACKET_IN_RATE`](neighsteer_openflow::packet_in_rate::PACKET_IN_RATE) frames per second.
 
-use crate::openflow::Action;
+use neighsteer_openflow::flow::Action;
 
 /// Controller ID for copies of frames that the bridge forwards to the routers. Using a separate ID
 /// stops external hosts from filling the queue for follower requests.

@@ -23,6 +23,16 @@
 
 use std::collections::BTreeSet;
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_openflow::{
+    extra_action::ExtraAction,
+    flow::{Action, Flow},
+    ids::{Cookie, Port},
+    learn::{LearnReply, Request},
+    lease::Lease,
+    matching::Match,
+};
+
 use super::{
     lease_flows::{BROADCAST_LEASE, RENEWAL_TABLE, RESOLVER_LEASE},
     packet_in_meters::{
@@ -32,11 +42,7 @@ use super::{
         ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, flow, icmpv6, ingress_match,
     },
 };
-use crate::{
-    ids::{Mac, OfPort},
-    model::topology::{BridgeGroup, host_endpoint::host_port},
-    openflow::{Action, Cookie, ExtraAction, Flow, LearnReply, Lease, Match, Port, Request},
-};
+use crate::model::topology::{BridgeGroup, host_endpoint::host_port};
 
 /// The priority for follower requests, just above our flows that stop ovnkube-node's flows from
 /// copying a frame to every router.

@@ -10,6 +10,13 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    flow::{Action, Flow, InstalledFlow},
+    ids::Port,
+    matching::Match,
+};
+
 use super::{
     BridgePlan, COOKIE,
     packet_in_meters::{BROADCAST_METER, packet_in},
@@ -18,10 +25,6 @@ use super::{
         is_service_priority, target,
     },
     steering_flows::{ARP_REQUEST, NEIGHBOR_SOLICITATION, arp, flow, icmpv6},
-};
-use crate::{
-    ids::OfPort,
-    openflow::{Action, Flow, InstalledFlow, Match, Port},
 };
 
 /// The maximum number of service addresses per bridge that we install flows for. These flows are

@@ -6,12 +6,14 @@
 
 use std::net::IpAddr;
 
-use super::COOKIE;
-use crate::{
-    ids::OfPort,
-    model::topology::BridgeGroup,
-    openflow::{Flow, Match, Protocol},
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    flow::Flow,
+    matching::{Match, Protocol},
 };
+
+use super::COOKIE;
+use crate::model::topology::BridgeGroup;
 
 /// The priority of ovnkube-node's ARP bypass flows.
 pub const BYPASS_PRIORITY: u16 = 110;

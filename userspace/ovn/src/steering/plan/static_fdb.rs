@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::{ids::Mac, openflow::Port};
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::ids::Port;
 
 /// A static FDB entry, as created by `ovs-appctl fdb/add`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,15 +4,17 @@
 //! The source is the one gateway router that learns neighbours for a bridge, and the followers are
 //! all the others. Ingress ports are the uplink and any secondary localnet ports.
 
+use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_openflow::{
+    flow::{Action, Flow},
+    matching::{Match, Protocol},
+};
+
 use super::{
     COOKIE,
     packet_in_meters::{BROADCAST_METER, UNICAST_METER, packet_in},
 };
-use crate::{
-    ids::{Mac, OfPort},
-    model::topology::{BridgeGroup, IngressPort},
-    openflow::{Action, Flow, Match, Protocol},
-};
+use crate::model::topology::{BridgeGroup, IngressPort};
 
 /// The priority of steering flows. It sits between the OVN-Kubernetes flow that sends IPv6 to
 /// conntrack (50) and the service ARP bypass flows (110).

@@ -17,13 +17,19 @@
 //!   flows. The lease uses a separate cookie so that older releases do not delete it after a
 //!   rollback.
 
+use neighsteer_openflow::{
+    extra_action::ExtraAction,
+    flow::{Action, Flow},
+    ids::Cookie,
+    matching::Match,
+};
+
 use super::{
     cookies::{COOKIE, OVERRIDE_COOKIE},
     lease_flows::{RENEWAL_TABLE, renewal_frame},
     request_flows::{BROADCASTS_TABLE, REQUESTS_TABLE},
     steering_flows::arp,
 };
-use crate::openflow::{Action, Cookie, ExtraAction, Flow, Match};
 
 /// The cookie for the leases and their spacers, on both the external and integration bridges.
 pub const LEASE_COOKIE: Cookie = Cookie::own(*b"leas");

@@ -10,10 +10,11 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{End, Event, Redirect, Status};
 use crate::{
     base::time::Millis,
-    ids::Mac,
     model::{
         gateway::{Gateway, announcement::Announcement, known_macs::Bindings},
         routes::Routing,

@@ -24,7 +24,3 @@ pub use self::{
     redirect_status::{End, Event, Redirect, Status},
     rewrite_flows::{COOKIE, RENEW_MS, TABLE, flows},
 };
-pub use crate::model::{
-    gateway::{announcement::Announcement, known_macs::Bindings},
-    routes::Routing,
-};

@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_contract::words::names;
 use serde::{Deserialize, Serialize};
-
-use crate::{base::text::names, ids::Mac};
 
 /// Rewrites the destination MAC of packets that routers send to a neighbour, replacing its old MACs
 /// with the new one.

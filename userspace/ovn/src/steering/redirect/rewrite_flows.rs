@@ -13,14 +13,17 @@ use std::{
     net::{IpAddr, Ipv6Addr},
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    ids::Cookie,
+    matching::{Match, Protocol},
+    rewrite_flow::{Rewrite, RewriteFlow},
+};
+
 use super::Redirect;
-use crate::{
-    ids::Mac,
-    model::{
-        prefix::Prefix,
-        topology::{BridgeGroup, host_endpoint::host_port},
-    },
-    openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
+use crate::model::{
+    prefix::Prefix,
+    topology::{BridgeGroup, host_endpoint::host_port},
 };
 
 /// The cookie for redirect flows (`neigrdir` in ASCII). All our cookies share the same upper half.

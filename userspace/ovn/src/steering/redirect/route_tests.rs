@@ -6,14 +6,18 @@
 
 use std::sync::Arc;
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::{
+    cache::Change,
+    value::{Datum, Row},
+};
+
 use crate::{
     fixtures::{map, references, text, texts, uuid},
-    ids::Mac,
     model::{
         routes::POLICY,
-        rows::{Rows, Table},
+        rows::{Rows, monitored::Table},
     },
-    ovsdb::{Change, Datum, Row},
     steering::redirect::tests::{GATEWAY, GROUP, HOST, HOST6, Node, REMOTE, mac},
 };
 

@@ -7,11 +7,17 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    ids::Port,
+    matching::Protocol,
+    rewrite_flow::{Rewrite, RewriteFlow},
+};
+
 use super::{lifecycle::*, *};
 use crate::{
     base::time::Millis,
     fixtures::Recorded,
-    ids::Mac,
     model::{
         frames::{Message, NeighbourMessage},
         gateway::{announcement::Announcement, known_macs::Bindings},
@@ -19,7 +25,6 @@ use crate::{
         routes::Routing,
         topology::{BridgeGroup, OnLink},
     },
-    openflow::{Port, Protocol, Rewrite, RewriteFlow},
 };
 
 pub(super) const GATEWAY: &str = "172.18.0.1";

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::Error as _};
 use serde_json::value::RawValue;
 
-pub use crate::wire::outcome::ServerError;
+use crate::wire::outcome::ServerError;
 
 /// A message from the server. Its JSON parts are slices of the received frame.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,10 +15,11 @@ use aya::{
     maps::ProgramArray,
     programs::{Program, SchedClassifier},
 };
+use clock::thread_cpu_time;
 use etherparse::PacketBuilder;
 use neighsteer_common::{
-    Policy,
     abi::{self, Direction},
+    policy::Policy,
     reachability::JIFFY_NS,
 };
 use neighsteer_tests::{
@@ -34,7 +35,6 @@ use nix::{
 };
 
 use crate::plan::Plan;
-use clock::thread_cpu_time;
 
 /// The value with which the program tags frames. The benchmark enables every feature, including
 /// tagging and node address matching.

@@ -3,11 +3,18 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::Context as _;
-use neighsteer::datapath::{
-    AttachOptions, DEFAULT_BPFFS, Direction, Hook, attach, bpffs, detach, packet::PacketSocket,
-    paths::Paths,
+use neighsteer_common::{
+    abi::Direction, check::Validate, node_addresses::NodeAddresses, policy::Policy,
 };
-use neighsteer_common::{NodeAddresses, Policy, Validate};
+use neighsteer_datapath::{
+    attach::{AttachOptions, attach},
+    bpffs,
+    detach::detach,
+    hook::Hook,
+    packet::PacketSocket,
+    paths::Paths,
+    pins::DEFAULT_BPFFS,
+};
 use neighsteer_tests::{
     frames::{BRIDGE_MAC, NODE_IP, NODE_IP6},
     kernel::Veth,

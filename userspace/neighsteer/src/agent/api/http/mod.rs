@@ -25,6 +25,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use neighsteer_ovn::model::prefix::Prefix;
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::{
@@ -38,15 +39,12 @@ use self::{
     query::parameter,
     why::{PassiveWhy, WhyHandler},
 };
-use super::named::with_node_field;
 use super::{
     agent_status::AgentStatus,
+    named::with_node_field,
     socket::{Caller, Command, Control},
 };
-use crate::{
-    agent::{config::Config, errors::format_error_chain},
-    topology::Prefix,
-};
+use crate::agent::{config::Config, errors::format_error_chain};
 
 /// Maximum number of open connections. At the limit the oldest is evicted, so idle clients can't
 /// delay a health probe.

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::query::parameter;
-use crate::agent::{Config, Connection};
+use crate::agent::config::{Config, Connection};
 
 /// Time limit for one request's checks, excluding time spent in the queue.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(50);

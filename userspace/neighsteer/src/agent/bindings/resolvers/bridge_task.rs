@@ -7,8 +7,19 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use neighsteer_common::backoff::Backoff;
-use neighsteer_ovn::resolver::{PacketOut, Resolver, RowEvent};
+use neighsteer_common::{backoff::Backoff, ids::OfPort};
+use neighsteer_datapath::mac_changes::MacChange;
+use neighsteer_openflow::{
+    error::SwitchError, event::FrameCopy, ids::Port, meter_reader::MeterReader, switch::Switch,
+    watch::FrameWatch,
+};
+use neighsteer_ovn::{
+    resolving::resolver::{PacketOut, Resolver, RowEvent},
+    steering::plan::{
+        BROADCAST_LEASE, CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID,
+        RESOLVER_LEASE, steering_renewal,
+    },
+};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until},
@@ -21,15 +32,8 @@ use super::{
     leases::{LeaseHolder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::MacChangeReader,
 };
-use crate::{
-    agent::{clock::Clock, errors::format_error_chain, process::watchdog, tasks::or_pending},
-    datapath::MacChange,
-    ids::OfPort,
-    openflow::{FrameCopy, FrameWatch, MeterReader, Port, Switch, SwitchError},
-    plan::{
-        BROADCAST_LEASE, CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID,
-        RESOLVER_LEASE, steering_renewal,
-    },
+use crate::agent::{
+    clock::Clock, errors::format_error_chain, process::watchdog, tasks::or_pending,
 };
 
 /// How long a bridge must be unreachable before it is reported as down. This is long enough to ride

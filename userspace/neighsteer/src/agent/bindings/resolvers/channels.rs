@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use neighsteer_ovn::resolver::{Report, RowEvent};
+use neighsteer_ovn::{
+    model::topology::BridgeGroup,
+    resolving::resolver::{Report, RowEvent},
+};
 use tokio::sync::{mpsc, watch};
 
 use super::resolver_status::Status;
-use crate::{agent::ebpf::attach::MacChangeRing, topology::BridgeGroup};
+use crate::agent::ebpf::attach::MacChangeRing;
 
 /// An event sent from a resolver to the driver.
 #[derive(Debug)]

@@ -3,14 +3,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::steering::plan::{BYPASS_TIMEOUT, flood_bypass};
 use tokio::{task::JoinSet, time::Instant};
 
-use crate::{
-    agent::{errors::format_error_chain, tasks::propagate_panic},
-    ids::OfPort,
-    openflow::Switch,
-    plan::{BYPASS_TIMEOUT, flood_bypass},
-};
+use crate::agent::{errors::format_error_chain, tasks::propagate_panic};
 
 /// While a flood continues, its bypass flow is refreshed halfway through the timeout.
 const REWRITE_AFTER: Duration = Duration::from_secs(BYPASS_TIMEOUT as u64 / 2);

@@ -3,13 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use neighsteer_openflow::{error::SwitchError, lease::Lease, switch::Switch, watch::FrameWatch};
+use neighsteer_ovn::steering::plan::renewal;
 use tokio::task::JoinSet;
 
-use crate::{
-    agent::{errors::format_error_chain, tasks::propagate_panic},
-    openflow::{FrameWatch, Lease, Switch, SwitchError},
-    plan::renewal,
-};
+use crate::agent::{errors::format_error_chain, tasks::propagate_panic};
 
 /// A stall of ovs-vswitchd expires a lease after the lease's timeout minus this interval, so rarer
 /// renewals would end steering on a busy node. All renewals of a bridge leave in one write.
@@ -103,8 +101,9 @@ impl LeaseHolder {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovn::steering::plan::{idle_timeout, steering_lease_flow};
+
     use super::*;
-    use crate::plan::{idle_timeout, steering_lease_flow};
 
     #[test]
     fn steering_lease_outlasts_a_stall_of_two_and_a_half_seconds() {

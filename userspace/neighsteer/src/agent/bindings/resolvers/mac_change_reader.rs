@@ -6,12 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_datapath::mac_changes::{MacChange, MacChanges};
 use tokio::io::{Interest, unix::AsyncFd};
 
-use crate::{
-    agent::{ebpf::attach::MacChangeRing, errors::format_error_chain},
-    datapath::{MacChange, MacChanges},
-};
+use crate::agent::{ebpf::attach::MacChangeRing, errors::format_error_chain};
 
 /// Maximum number of reports to read before yielding to packet-ins.
 const MAX_BATCH: usize = 64;

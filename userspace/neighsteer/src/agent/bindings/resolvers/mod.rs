@@ -1,4 +1,4 @@
-//! Runs a [`Resolver`](neighsteer_ovn::resolver::Resolver) for each steered bridge, all on one
+//! Runs a [`Resolver`](neighsteer_ovn::resolving::resolver::Resolver) for each steered bridge, all on one
 //! dedicated thread.
 //!
 //! A pod's first packet has to wait for the resolver, so resolvers are kept off the driver thread,
@@ -13,7 +13,10 @@ mod resolver_status;
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use neighsteer_ovn::resolver::RowEvent;
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::{
+    model::topology::BridgeGroup, resolving::resolver::RowEvent, steering::plan::ManagerBehaviours,
+};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -25,14 +28,9 @@ use self::{
     channels::{BridgeHandle, Setup},
 };
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
-use crate::{
-    agent::{
-        ebpf::attach::MacChangeRing, process::task_thread::TaskThread, steering::Managers,
-        tasks::propagate_panic,
-    },
-    openflow::Switch,
-    plan::ManagerBehaviours,
-    topology::BridgeGroup,
+use crate::agent::{
+    ebpf::attach::MacChangeRing, process::task_thread::TaskThread, steering::Managers,
+    tasks::propagate_panic,
 };
 
 /// Capacity of each resolver's `MAC_Binding` event queue. Events are dropped when it is full.

@@ -1,6 +1,6 @@
 //! Resolver state and drop counters, as exposed through `status` and the metrics.
 
-use neighsteer_ovn::resolver::Counters;
+use neighsteer_ovn::resolving::resolver::Counters;
 use serde::Serialize;
 
 /// The state of one bridge's resolver.

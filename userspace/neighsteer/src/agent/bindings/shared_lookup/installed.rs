@@ -6,19 +6,21 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use neighsteer_ovn::shared_lookup::{
-    COOKIE, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, binding_table, is_exception,
-    is_meter, meters, port_table,
+use neighsteer_openflow::{
+    error::SwitchError,
+    flow::{Flow, InstalledFlow},
+    pipeline::Pipeline,
+    pipeline_flow::{Field, Fields, PipelineFlow},
+    switch::Switch,
+    unixctl::UnixCtlError,
 };
-
-use crate::{
-    openflow::{
-        Flow, InstalledFlow, Switch, SwitchError,
-        pipeline::{Field, Fields, Pipeline, PipelineFlow},
-        unixctl::UnixCtlError,
+use neighsteer_ovn::{
+    base::time::Millis,
+    mirroring::shared_lookup::{
+        COOKIE, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, binding_table, is_exception,
+        is_meter, meters, port_table,
     },
-    plan::LEASE_COOKIE,
-    time::Millis,
+    steering::plan::LEASE_COOKIE,
 };
 
 #[derive(Debug, thiserror::Error)]

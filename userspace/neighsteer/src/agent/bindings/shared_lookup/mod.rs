@@ -7,14 +7,12 @@ mod task;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
-use neighsteer_ovn::shared_lookup::{Group, Groups, Status};
+use neighsteer_openflow::switch::Switch;
+use neighsteer_ovn::mirroring::shared_lookup::{Group, Groups, Status};
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use self::task::Task;
-use crate::{
-    agent::{clock::Clock, tasks::propagate_panic},
-    openflow::Switch,
-};
+use crate::agent::{clock::Clock, tasks::propagate_panic};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 

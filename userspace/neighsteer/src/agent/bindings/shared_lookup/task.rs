@@ -7,7 +7,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use neighsteer_common::backoff::Backoff;
-use neighsteer_ovn::shared_lookup::{
+use neighsteer_openflow::{
+    error::SwitchError,
+    pipeline::Pipeline,
+    switch::Switch,
+    unixctl::{UnixCtl, UnixCtlError},
+};
+use neighsteer_ovn::mirroring::shared_lookup::{
     Group, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, State, Status, idle_timeout,
     meters,
 };
@@ -20,14 +26,7 @@ use super::{
     DesiredLookup, Report,
     installed::{Error, FlowsAndMeters, discover, installed_meters},
 };
-use crate::{
-    agent::{clock::Clock, errors::format_error_chain, write_rate::WriteRate},
-    openflow::{
-        Switch, SwitchError,
-        pipeline::Pipeline,
-        unixctl::{UnixCtl, UnixCtlError},
-    },
-};
+use crate::agent::{clock::Clock, errors::format_error_chain, write_rate::WriteRate};
 
 /// How often to renew the lease and verify a lookup by tracing it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);

@@ -2,16 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use neighsteer_ovn::constants::is_external_port;
-
-use crate::{
-    agent::{
-        config::Connection,
-        db::{connect::STATIC_MAC_BINDING, oneshot},
-    },
-    ovsdb::{MonitorRequest, SnapshotError, TableRequest},
-    rows::Table,
+use neighsteer_ovn::{
+    mirroring::statics::TABLE as STATIC_MAC_BINDING,
+    model::{constants::is_external_port, rows::monitored::Table},
 };
+use neighsteer_ovsdb::{
+    snapshot::SnapshotError,
+    wire::monitor::{MonitorRequest, TableRequest},
+};
+
+use crate::agent::{config::Connection, db::oneshot};
 
 /// Returns the gateway router external ports that are referenced by northbound static bindings but
 /// don't exist. Such rows are useless, and they halt ovn-northd versions before 25.03.

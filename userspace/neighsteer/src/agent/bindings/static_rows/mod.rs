@@ -15,21 +15,24 @@ use std::{
     time::Instant,
 };
 
-use self::survey::Survey;
-use crate::{
-    agent::{
-        clock::Clock,
-        db::transact::{self, TableWriter},
-        errors::format_error_chain,
-        state::StateFile,
-    },
-    ids::Mac,
-    ovsdb::{Change, Client, Lock, LockState, Uuid},
-    statics::{
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    base::time::Millis,
+    mirroring::statics::{
         Confirmations, ConflictingRow, Mode, NodeMacs, Owner, Reason, RowWrite, Settings,
         StaticBindings, StaticRow, Status, TABLE, Target, WantedBindings,
     },
-    time::Millis,
+};
+use neighsteer_ovsdb::{
+    cache::Change, client::Client, lock::Lock, lock_state::LockState, value::Uuid,
+};
+
+use self::survey::Survey;
+use crate::agent::{
+    clock::Clock,
+    db::transact::{self, TableWriter},
+    errors::format_error_chain,
+    state::StateFile,
 };
 
 /// Maximum number of conflicting foreign rows to show in the log and in `status`.
@@ -153,7 +156,7 @@ impl StaticRows {
     }
 
     /// Returns the ports where we own or may write rows, for use with
-    /// [`targets`](crate::statics::targets()).
+    /// [`targets`](neighsteer_ovn::mirroring::statics::targets()).
     #[must_use]
     pub fn remembered_ports(&self) -> BTreeSet<Arc<str>> {
         &self.machine.remembered_ports() | &self.inherited.ports

@@ -10,17 +10,21 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::constants::is_external_port;
-
-use crate::{
-    agent::{config::Connection, db::oneshot, model::Model},
-    openflow::{Switch, SwitchError},
-    ovsdb::{MonitorRequest, Snapshot, SnapshotError, TableRequest},
-    plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
-    rows::Table,
-    statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_unmarked_rows, marked_mac},
-    topology::LocalRouter,
+use neighsteer_openflow::{error::SwitchError, switch::Switch};
+use neighsteer_ovn::{
+    mirroring::statics::{COLUMNS, Owner, StaticRow, TABLE, claim_unmarked_rows, marked_mac},
+    model::{
+        constants::is_external_port, masquerade::Masquerade, rows::monitored::Table,
+        topology::LocalRouter,
+    },
+    steering::plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
 };
+use neighsteer_ovsdb::{
+    snapshot::{Snapshot, SnapshotError},
+    wire::monitor::{MonitorRequest, TableRequest},
+};
+
+use crate::agent::{config::Connection, db::oneshot, model::Model};
 
 /// Whether OVN-Kubernetes is steering a bridge itself, as inferred from the flows.
 #[derive(Debug)]

@@ -2,12 +2,9 @@
 
 use std::path::Path;
 
+use neighsteer_common::plain_file;
+use neighsteer_ovn::model::representor::{PortLookup, SwitchPort, is_interface_name};
 use nix::errno::Errno;
-
-use crate::{
-    plain_file,
-    representor::{PortLookup, SwitchPort, is_interface_name},
-};
 
 #[cfg(test)]
 mod tests;

@@ -6,8 +6,9 @@
 
 use std::{fs, path::Path, sync::Arc};
 
+use neighsteer_ovn::model::representor::Representors;
+
 use super::*;
-use crate::representor::Representors;
 
 // Which network the bridge passed to `choose_host_port` carries.
 const DEFAULT_NETWORK: bool = true;

@@ -18,6 +18,14 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::{abi::Direction, backoff::Backoff, check::Validate, policy::Policy};
+use neighsteer_datapath::{
+    attach::{AttachOptions, Attached, attach_member},
+    error::DatapathError,
+    hook::Hook,
+    mac_changes::MacChangeMaps,
+};
+use neighsteer_ovn::model::topology::Topology;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -25,15 +33,9 @@ use tokio::{
 
 use self::survey::Survey;
 pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
-use crate::{
-    agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::format_error_chain},
-    datapath::{
-        AttachOptions, Attached, DatapathError, Direction, Hook, MacChangeMaps,
-        attach::attach_member,
-    },
-    topology::Topology,
+use crate::agent::{
+    config::Config, ebpf::datapath_status::DatapathStatus, errors::format_error_chain,
 };
-use neighsteer_common::{Policy, Validate, backoff::Backoff};
 
 /// Backoff between failed attempts, since each attempt runs the kernel verifier.
 const RETRY: Backoff = Backoff {
@@ -428,7 +430,7 @@ impl Attachments {
     fn follow_log(&mut self, interface: &str, program_id: u32) {
         let name = interface.to_owned();
         let task = tokio::spawn(async move {
-            let Err(error) = crate::datapath::log::drain(program_id).await;
+            let Err(error) = neighsteer_datapath::log::drain(program_id).await;
             tracing::warn!(interface = %name, error = %format_error_chain(&error), "cannot read the eBPF program's log");
         });
         let previous = self.logs.insert(interface.to_owned(), task.abort_handle());

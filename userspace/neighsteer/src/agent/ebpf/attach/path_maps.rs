@@ -3,11 +3,12 @@
 
 use std::path::PathBuf;
 
-use super::Attachments;
-use crate::{
-    datapath::{DatapathError, Hook, MacChangeMaps, Warning, paths::Paths},
-    topology::BridgeGroup,
+use neighsteer_datapath::{
+    attach::Warning, error::DatapathError, hook::Hook, mac_changes::MacChangeMaps, paths::Paths,
 };
+use neighsteer_ovn::model::topology::BridgeGroup;
+
+use super::Attachments;
 
 /// Identifies the maps that an uplink's programs share. The value changes with each attachment.
 #[derive(Clone, Debug, PartialEq, Eq)]

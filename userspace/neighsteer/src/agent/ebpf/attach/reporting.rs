@@ -3,11 +3,14 @@
 
 use std::path::PathBuf;
 
-use super::Attachments;
-use crate::{
-    datapath::{DatapathError, MacChangeMaps, MacChanges, Warning},
-    topology::BridgeGroup,
+use neighsteer_datapath::{
+    attach::Warning,
+    error::DatapathError,
+    mac_changes::{MacChangeMaps, MacChanges},
 };
+use neighsteer_ovn::model::topology::BridgeGroup;
+
+use super::Attachments;
 
 /// Identifies the ring buffer through which an uplink's programs report changed MACs. The value
 /// changes when the buffer is replaced.

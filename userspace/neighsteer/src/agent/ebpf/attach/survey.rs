@@ -3,7 +3,12 @@
 
 use std::{collections::BTreeSet, mem, path::PathBuf};
 
-use crate::datapath::{self, DatapathError, State, read::Attachment};
+use neighsteer_datapath::{
+    detach::detach,
+    error::DatapathError,
+    read::{Attachment, State},
+    renamed,
+};
 
 /// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have
 /// their eBPF program.
@@ -61,7 +66,7 @@ impl Survey {
     /// In that case, handles the rename and lists them again.
     fn list_pins_following_renames(&mut self) -> Result<Vec<Attachment>, DatapathError> {
         loop {
-            let pinned = datapath::attachments(&self.bpffs)?;
+            let pinned = neighsteer_datapath::read::attachments(&self.bpffs)?;
             let unreported_rename = pinned
                 .iter()
                 .filter(|pin| self.attached.contains(&pin.interface))
@@ -98,7 +103,7 @@ impl Survey {
         self.lost.retain(is_lost);
         // Every virtual machine has its own interface, so free the maps when one disappears.
         for interface in self.lost.extract_if(.., |name| !self.wanted.contains(name)) {
-            match datapath::detach(&interface, &self.bpffs) {
+            match detach(&interface, &self.bpffs) {
                 Ok(_) => {
                     tracing::info!(%interface, "removed the counters of a deleted interface")
                 }
@@ -113,7 +118,7 @@ impl Survey {
         if !self.attached.remove(from) {
             return;
         }
-        match datapath::rename(&self.bpffs, from, to) {
+        match renamed::rename(&self.bpffs, from, to) {
             Ok(true) => {
                 tracing::info!(%from, interface = %to, "an interface was renamed; its eBPF pins were moved");
                 self.attached.insert(to.to_owned());
@@ -132,8 +137,9 @@ impl Survey {
 mod tests {
     use std::fs;
 
+    use neighsteer_datapath::pins::Pins;
+
     use super::*;
-    use crate::datapath::pins::Pins;
 
     /// Applies `renames` and returns the pin contents for `a` and `b`. Each pin initially contains
     /// its interface name. As with clsact, there is no pinned link to show whether the interface

@@ -1,6 +1,6 @@
 //! Tests attach retries, status output and MAC change reporting for uplinks and bonds.
 
-use neighsteer_common::NodeAddresses;
+use neighsteer_common::node_addresses::NodeAddresses;
 
 use super::*;
 
@@ -91,7 +91,7 @@ fn mark_attached(attachments: &mut Attachments, interface: &str, maps: MacChange
     let attached = Attached {
         interface: interface.to_owned(),
         interface_index: 1,
-        mode: crate::datapath::Mode::Tcx,
+        mode: neighsteer_datapath::hook::Mode::Tcx,
         program_id: 1,
         replaced: false,
         counters_kept: false,
@@ -138,7 +138,7 @@ fn mac_changes_are_reported_only_if_all_frames_and_vlan_tags_are_visible() {
     attachments.has_hardware_offload = false;
     let attempt = attachments.attempts.get_mut("eth0").unwrap();
     let interface = "eth0".to_owned();
-    let warning = crate::datapath::Warning::RxVlanOffload { interface };
+    let warning = neighsteer_datapath::attach::Warning::RxVlanOffload { interface };
     attempt.result.as_mut().unwrap().warnings.push(warning);
     assert_eq!(mac_change_ring(&attachments), None);
 }

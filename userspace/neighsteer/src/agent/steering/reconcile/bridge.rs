@@ -1,9 +1,8 @@
 //! Defines [`Bridge`], the context shared by the steps of a reconciliation pass.
 
-use crate::{
-    agent::{model::DesiredBridge, state::StateFile},
-    openflow::Switch,
-};
+use neighsteer_openflow::switch::Switch;
+
+use crate::agent::{model::DesiredBridge, state::StateFile};
 
 /// The inputs for reconciling one bridge's flows, no-flood flags and static FDB entry with its
 /// plan.

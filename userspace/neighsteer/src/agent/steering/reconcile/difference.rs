@@ -7,12 +7,11 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{
-    agent::state::{BridgeState, FdbEntry},
-    ids::OfPort,
-    openflow::{Flow, FlowChanges},
-    plan::{LEASE_COOKIE, ManagerBehaviours, ServiceFlows},
-};
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{changes::FlowChanges, flow::Flow};
+use neighsteer_ovn::steering::plan::{LEASE_COOKIE, ManagerBehaviours, ServiceFlows};
+
+use crate::agent::state::{BridgeState, FdbEntry};
 
 /// One change to a bridge's static FDB entries.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,17 +3,19 @@
 //! The entry pins the node's MAC to the host's port in the bridge's forwarding database (FDB).
 //! The plan can lag behind ovnkube-node, so each write is also checked against the bridge itself.
 
-use super::{Bridge, Difference, FdbWrite};
-use crate::{
-    agent::state::FdbEntry,
-    ids::Mac,
-    openflow::{
-        InstalledFlow, Port,
-        unixctl::{self, UnixCtl, UnixCtlError, UnixCtlSession},
-    },
-    plan::{BridgePlan, MANAGER_COOKIE},
-    topology::host_ports_in_flows,
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    flow::InstalledFlow,
+    ids::Port,
+    unixctl::{self, UnixCtl, UnixCtlError, UnixCtlSession},
 };
+use neighsteer_ovn::{
+    model::topology::host_ports_in_flows,
+    steering::plan::{BridgePlan, MANAGER_COOKIE},
+};
+
+use super::{Bridge, Difference, FdbWrite};
+use crate::agent::state::FdbEntry;
 
 impl Bridge<'_> {
     /// Connects to ovs-vswitchd's control socket. The path is looked up each time, because it

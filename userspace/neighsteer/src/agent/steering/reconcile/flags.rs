@@ -5,13 +5,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::description::PortDescription;
+use neighsteer_ovn::steering::plan::{BridgePlan, port_changes};
+
 use super::{Bridge, Difference};
-use crate::{
-    agent::state::BridgeState,
-    ids::OfPort,
-    openflow::PortDescription,
-    plan::{BridgePlan, port_changes},
-};
+use crate::agent::state::BridgeState;
 
 impl Bridge<'_> {
     /// Computes the no-flood flag changes for this bridge.

@@ -10,20 +10,25 @@ mod fdb;
 mod flags;
 
 use anyhow::Context as _;
-use neighsteer_ovn::shared_lookup;
-
-use super::pending_repairs::covering_matches;
-use crate::{
-    agent::{config::Config, model::Model, state::BridgeState},
-    openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
-    plan::{
+pub use bridge::Bridge;
+pub use difference::{Difference, FdbWrite};
+use neighsteer_openflow::{
+    error::SwitchError,
+    flow::{Action, Flow, InstalledFlow},
+    matching::Match,
+    switch::Switch,
+};
+use neighsteer_ovn::{
+    mirroring::shared_lookup,
+    steering::plan::{
         self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, LEASE_COOKIE, MANAGER_COOKIE,
         ManagerBehaviours, OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff,
         is_steered_by_others, is_steering, manager_flows,
     },
 };
-pub use bridge::Bridge;
-pub use difference::{Difference, FdbWrite};
+
+use super::pending_repairs::covering_matches;
+use crate::agent::{config::Config, model::Model, state::BridgeState};
 
 /// The error for `--flows complete` on a bridge that OVN-Kubernetes manages.
 #[derive(Debug, thiserror::Error)]

@@ -14,6 +14,9 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::backoff::Backoff;
+use neighsteer_openflow::flow::{Flow, FlowKey};
+use neighsteer_ovn::steering::plan::ManagerBehaviours;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -25,17 +28,12 @@ use super::{
     shared::{Managers, Steering},
     watches::Watches,
 };
-use crate::{
-    agent::{
-        model::{Desired, DesiredBridge},
-        process::watchdog,
-        steering::reconcile::{AwaitsManager, Bridge, Difference},
-        tasks::or_pending,
-        write_rate::WriteRate,
-    },
-    openflow::{Flow, FlowKey},
-    ovsdb::Backoff,
-    plan::ManagerBehaviours,
+use crate::agent::{
+    model::{Desired, DesiredBridge},
+    process::watchdog,
+    steering::reconcile::{AwaitsManager, Bridge, Difference},
+    tasks::or_pending,
+    write_rate::WriteRate,
 };
 
 /// Poll interval while waiting for ovnkube-node's flows, which our flow monitors do not cover.

@@ -7,15 +7,13 @@
 
 use std::{mem, time::Duration};
 
+use neighsteer_openflow::{event::FlowEvent, flow::Flow};
+use neighsteer_ovn::steering::plan::{COOKIE, LEASE_COOKIE, steering_renewal};
 use tokio::time::{Instant, sleep_until};
 
 use super::{BridgeTask, schedule};
-use crate::{
-    agent::{
-        errors::format_error_chain, process::watchdog, steering::watches::Event, tasks::or_pending,
-    },
-    openflow::{Flow, FlowEvent},
-    plan::{COOKIE, LEASE_COOKIE, steering_renewal},
+use crate::agent::{
+    errors::format_error_chain, process::watchdog, steering::watches::Event, tasks::or_pending,
 };
 
 /// Minimum delay before the pass that follows a quick repair or service change. Further

@@ -6,10 +6,8 @@
 
 use std::time::Duration;
 
-use crate::{
-    openflow::Flow,
-    plan::{LEASE_COOKIE, is_service_priority},
-};
+use neighsteer_openflow::flow::Flow;
+use neighsteer_ovn::steering::plan::{LEASE_COOKIE, is_service_priority};
 
 /// Maximum service flows per bundle. Each takes ovs-vswitchd about 0.15 ms, during which it cannot
 /// handle packet-ins.
@@ -52,7 +50,7 @@ mod tests {
         let flow = |priority| format!("priority={priority}, arp, actions=NORMAL").parse::<Flow>();
         let service_flow = flow(111).unwrap();
         let steering_flow = flow(52).unwrap();
-        let lease = crate::plan::steering_lease_flow();
+        let lease = neighsteer_ovn::steering::plan::steering_lease_flow();
         let flows = [
             vec![service_flow; 2 * MAX_FLOWS_PER_BUNDLE + 2],
             vec![lease.clone()],

@@ -6,12 +6,13 @@
 
 use std::{collections::VecDeque, io};
 
+use neighsteer_common::plain_file::text::{Encoding, Line, Lines};
+
 use super::{
     hex_line::{OD_OFFSET_DIGITS, Row, WrapStyle, parse_plain},
     input::{CaptureError, Input, MAX_FRAME, hex},
     link::{CapturedFrame, Link},
 };
-use crate::plain_file::text::{Encoding, Line, Lines};
 
 /// Maximum line length in characters. Allows three per byte, plus room for a comment.
 const MAX_LINE: usize = 4 * MAX_FRAME;

@@ -2,9 +2,8 @@
 //! and SLL2) that Linux uses when capturing on the `any` interface.
 
 use jiff::Timestamp;
+use neighsteer_common::ids::Mac;
 use pcap_parser::Linktype;
-
-use crate::ids::Mac;
 
 const LINKTYPE_ETHERNET: i32 = 1;
 const LINKTYPE_LINUX_SLL: i32 = 113;

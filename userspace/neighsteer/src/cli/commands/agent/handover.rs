@@ -23,26 +23,25 @@ use std::{
 };
 
 use anyhow::Context as _;
+use neighsteer_datapath::load;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
 use super::dry_run;
-use crate::{
-    agent::{
-        Config, NodeMode,
-        api::{
-            agent_status::AgentStatus,
-            http::probes,
-            socket::{Command, request_as},
-        },
-        process::{
-            lock::{self, LockError, NodeLock},
-            systemd::Heartbeat,
-        },
+use crate::agent::{
+    api::{
+        agent_status::AgentStatus,
+        http::probes,
+        socket::{Command, request_as},
     },
-    datapath::load,
+    config::Config,
+    mode::NodeMode,
+    process::{
+        lock::{self, LockError, NodeLock},
+        systemd::Heartbeat,
+    },
 };
 
 /// Timeout for the new agent's preflight checks.

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     agent::{
-        self, Config,
+        self,
+        config::Config,
         process::{lock::LockError, reload, watchdog},
     },
     cli::{
@@ -45,7 +46,7 @@ pub(super) async fn run(
                 should_restart.set(true);
                 return Ok(());
             };
-            let error = agent::format_error_chain(&*error);
+            let error = agent::errors::format_error_chain(&*error);
             reload::record_refusal(error.clone());
             tracing::error!(%error, "not reloaded; keeping the previous settings");
         }

@@ -10,11 +10,26 @@ mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
-use neighsteer_contract::audit::{Audit, Verdict};
-use neighsteer_ovn::node_checks::{Fault, verdict};
+use neighsteer_contract::{
+    audit::{Audit, Verdict},
+    words::count,
+};
+use neighsteer_datapath::hook::Hook;
+use neighsteer_openflow::flow::Flow;
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
+        incidents::Cause,
+        node_checks::{Fault, verdict},
+    },
+    mirroring::mirror::GroupMembers,
+    model::topology::{BridgeGroup, Topology},
+    steering::plan::{
+        BYPASS_PRIORITY, GateError, Gates, Install, MANAGER_COOKIE, is_steered_by_others, plan,
+    },
+};
 use tokio::time::sleep;
 
-use super::words::count;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
@@ -23,7 +38,6 @@ use crate::{
             TraceCache, count_resubmits, count_sample_resubmits, trace_node_requests,
         },
     },
-    audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::{
@@ -32,14 +46,6 @@ use crate::{
         },
         output::{Finding, print::Output, terminal::print_to_stderr},
     },
-    datapath::Hook,
-    diagnosis::incidents::Cause,
-    mirror::GroupMembers,
-    openflow::Flow,
-    plan::{
-        BYPASS_PRIORITY, GateError, Gates, Install, MANAGER_COOKIE, is_steered_by_others, plan,
-    },
-    topology::{BridgeGroup, Topology},
 };
 
 /// Delay between audits. An audit with findings is repeated until the findings stabilise, up to
@@ -514,7 +520,7 @@ fn print(reports: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         }
         output.lines("  ", &findings)?;
         output.lines("  note: ", &report.untraced_note)?;
-        let fallback_cookie = format!("cookie={}", crate::plan::FALLBACK_COOKIE);
+        let fallback_cookie = format!("cookie={}", neighsteer_ovn::steering::plan::FALLBACK_COOKIE);
         if findings
             .iter()
             .any(|finding| finding.contains(&fallback_cookie))

@@ -1,14 +1,15 @@
 //! Tests the findings and output of `neighsteer audit`, using both synthetic reports and recorded
 //! nodes.
 
-use super::*;
-use crate::{
-    audit::{FanOut, Finding as AuditFinding, Lookups, TrafficKind, skipped_bridges},
-    cli::output::tests::printed,
+use neighsteer_openflow::flow::InstalledFlow;
+use neighsteer_ovn::{
+    diagnosis::audit::{FanOut, Finding as AuditFinding, Lookups, TrafficKind, skipped_bridges},
     fixtures::Recorded,
-    openflow::InstalledFlow,
-    plan::COOKIE,
+    steering::plan::COOKIE,
 };
+
+use super::*;
+use crate::cli::output::tests::printed;
 
 const NO_TRACES: Vec<Lookups> = Vec::new();
 
@@ -140,7 +141,7 @@ fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
 fn flows_from_older_releases_need_no_lease() {
     for (_, flows) in Recorded::UPGRADED {
         let observed = audit::Observed {
-            flows: crate::openflow::parse_dump(flows).unwrap(),
+            flows: neighsteer_openflow::parse::parse_dump(flows).unwrap(),
             ..audit::Observed::default()
         };
         assert_eq!(audit::resolver_lease(&observed), None);
@@ -174,7 +175,8 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             );
 
             // Installing the overlay plan clears all findings.
-            let manager_behaviours = crate::plan::ManagerBehaviours::from_flows(&observed.flows);
+            let manager_behaviours =
+                neighsteer_ovn::steering::plan::ManagerBehaviours::from_flows(&observed.flows);
             let overlay = plan(group, gates, Install::Overlay).adapted_to(&manager_behaviours);
             let services = overlay.service_flows(&observed.flows);
             service_address_counts.push(services.addresses);

@@ -14,18 +14,21 @@ mod tests;
 mod watch;
 mod watch_loop;
 
-pub use args::BindingsArgs;
-pub use other_bridges::OtherSources;
-pub use report::{BindingsReport, FollowerBindings, report};
-pub use watch::{Record, Watch};
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     time::{Duration, Instant},
 };
 
+pub use args::BindingsArgs;
+use neighsteer_ovn::{
+    mirroring::mirror::{BindingRow, GroupMembers, RowState},
+    steering::plan::is_steering,
+};
+pub use other_bridges::OtherSources;
+pub use report::{BindingsReport, FollowerBindings, report};
 use tokio::time::sleep;
+pub use watch::{Record, Watch};
 
 use self::{not_mirrored::MirrorExclusions, report::Difference};
 use super::audit::select_groups;
@@ -35,8 +38,6 @@ use crate::{
         client::{node_checks::controller_fault, source::Source as DataSource},
         output::{Finding, print::Output},
     },
-    mirror::{BindingRow, GroupMembers, RowState},
-    plan::is_steering,
 };
 
 /// How long a difference must persist before it is treated as a fault. After a request, the mirror

@@ -7,7 +7,13 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_ovn::{
+    mirroring::{
+        mirror::{self, GroupMembers},
+        shared_lookup::State,
+    },
+    model::topology::BridgeGroup,
+};
 
 use crate::{
     agent::{
@@ -18,8 +24,6 @@ use crate::{
         bindings::node_ips::NodeIps,
     },
     cli::args::connection::StateArgs,
-    mirror::{self, GroupMembers},
-    topology::BridgeGroup,
 };
 
 /// The addresses and followers that the running agent excludes from mirroring. Empty if the agent

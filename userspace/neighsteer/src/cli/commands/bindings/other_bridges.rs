@@ -6,10 +6,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use crate::{
-    ids::Mac,
-    mirror::{BindingRow, Member},
-};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::mirroring::mirror::{BindingRow, Member};
 
 /// The maximum delay between a source row's timestamp and its copy's, in ms. Copies are timestamped
 /// when the mirror writes them.

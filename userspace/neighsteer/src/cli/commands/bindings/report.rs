@@ -6,14 +6,16 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    base::time::Now,
+    mirroring::mirror::{
+        BindingRow, GroupMembers, RowComparison, RowState, Settings, Skip, compare_rows,
+    },
+};
 use serde::Serialize;
 
 use super::other_bridges::OtherSources;
-use crate::{
-    ids::Mac,
-    mirror::{BindingRow, GroupMembers, RowComparison, RowState, Settings, Skip, compare_rows},
-    time::Now,
-};
 
 /// Follower row counts, grouped by how each row compares with the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

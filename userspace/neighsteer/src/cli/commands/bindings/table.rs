@@ -3,12 +3,10 @@
 use std::{collections::BTreeMap, io};
 
 use neighsteer_contract::words::first_names;
+use neighsteer_ovn::mirroring::mirror::{RowState, Skip};
 
 use super::report::{BindingsReport, Difference, FollowerBindings, RowCounts, SourceBinding};
-use crate::{
-    cli::output::print::Output,
-    mirror::{RowState, Skip},
-};
+use crate::cli::output::print::Output;
 
 /// How many addresses are listed for each follower and state.
 const MAX_LISTED: usize = 3;

@@ -3,15 +3,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{report::RowCounts, *};
-use crate::{
-    cli::output::tests as output,
+use neighsteer_ovn::{
+    base::time::{Millis, Now},
     fixtures::everywhere,
-    mirror::Member,
-    ovsdb::Uuid,
-    time::{Millis, Now},
-    topology::AgeThreshold,
+    mirroring::mirror::Member,
+    model::topology::AgeThreshold,
 };
+use neighsteer_ovsdb::value::Uuid;
+
+use super::{report::RowCounts, *};
+use crate::cli::output::tests as output;
 
 const WALL_MS: i64 = 1_700_000_000_000;
 
@@ -107,7 +108,7 @@ fn report_for_rows(
         members,
         &rows,
         &others,
-        &crate::mirror::Settings::default(),
+        &neighsteer_ovn::mirroring::mirror::Settings::default(),
         now,
     )
 }

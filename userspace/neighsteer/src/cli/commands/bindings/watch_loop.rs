@@ -9,29 +9,28 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_ovn::{
+    mirroring::mirror::{BindingRow, GroupMembers, Settings, TABLE as MAC_BINDING},
+    model::rows::monitored::Database,
+};
+use neighsteer_ovsdb::pending::{Batch, Event};
 use tokio::time::{Instant, sleep_until};
 
 use super::{args::BindingsArgs, not_mirrored::MirrorExclusions, watch::Watch};
 use crate::{
     agent::{
-        self, ModeError, NodeMode,
+        self,
         clock::Clock,
-        db::{
-            conditions::CoveredPorts,
-            connect::{Databases, MAC_BINDING},
-        },
+        db::{conditions::CoveredPorts, connect::Databases},
         dpu::representors::{self, HostSide},
         host_ports,
+        mode::{ModeError, NodeMode},
         model::Model,
     },
     cli::{
-        client::live,
         output::{Finding, print::Output, terminal::print_to_stderr},
         signals,
     },
-    mirror::{BindingRow, GroupMembers, Settings},
-    ovsdb::{Batch, Event},
-    rows::Database,
 };
 
 /// How long to batch changes before printing. A neighbour that is learnt and mirrored within this
@@ -48,7 +47,7 @@ pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 
 /// Prints binding changes from the OVSDB monitors. Only returns on error.
 async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     if connection.host.mode == NodeMode::DpuHost {
         return Err(ModeError::NoDatabase.into());
     }
@@ -135,7 +134,7 @@ impl Watcher<'_> {
             Event::Disconnected { error } => {
                 let was_connected = self.disconnected_databases.insert(name);
                 if was_connected {
-                    let error = agent::format_error_chain(&*error);
+                    let error = agent::errors::format_error_chain(&*error);
                     print_to_stderr(&format!("lost {name}: {error}; trying again"));
                 }
                 return Ok(());

@@ -1,7 +1,7 @@
 //! Helpers for adding a part to a bundle, or recording why it is missing.
 
 use crate::{
-    agent::{clock::Clock, format_error_chain},
+    agent::{clock::Clock, errors::format_error_chain},
     cli::bundle::Bundle,
 };
 

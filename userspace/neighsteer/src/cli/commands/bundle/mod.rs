@@ -15,15 +15,14 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, ensure};
+use neighsteer_contract::words::count;
 
-use super::words::count;
 use crate::cli::{
     args::{
         connection::{ConnectionArgs, StateArgs},
         parse::Parsed,
         values::list_item,
     },
-    client::live,
     output::{Finding, log, print::Output},
 };
 
@@ -56,7 +55,7 @@ pub(crate) async fn run(
     parsed: &Parsed,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let is_piped = args.file.as_deref() == Some(Path::new("-"));
     let writes_to_terminal = is_piped && io::stdout().is_terminal();
     ensure!(

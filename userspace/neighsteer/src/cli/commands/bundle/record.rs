@@ -4,6 +4,8 @@
 use std::{io, net::IpAddr, path::Path};
 
 use anyhow::bail;
+use neighsteer_common::plain_file;
+use neighsteer_ovn::{mirroring::statics::northd_version, model::rows::monitored::Database};
 use serde_json::Value;
 
 use super::{
@@ -12,12 +14,12 @@ use super::{
 };
 use crate::{
     agent::{
-        Connection,
         api::{
             agent_status::host_name,
             socket::{Command, ControlError, request},
         },
         clock::Clock,
+        config::Connection,
         model::Model,
         monitor::{frame_log::LoggedEvent, kernel},
     },
@@ -32,9 +34,6 @@ use crate::{
         commands::{config, events},
         output::node::NodeName,
     },
-    plain_file,
-    rows::Database,
-    statics::northd_version,
 };
 
 const MAX_STATE_BYTES: u64 = 8 << 20;

@@ -2,16 +2,21 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use neighsteer_ovn::node_checks::Meters;
+use neighsteer_ovn::{
+    diagnosis::node_checks::Meters,
+    mirroring::{
+        mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING},
+        statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},
+    },
+    model::{gateway::Northbound, rows::monitored::Database},
+};
+use neighsteer_ovsdb::cache::Change;
 use tokio::time::sleep;
 
 use super::add_part::{Content, add_part, describe_error};
 use crate::{
     agent::{
-        Connection,
-        db::connect::{
-            MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
-        },
+        config::Connection,
         dpu::representors::{HostSide, read_and_rebuild},
         host_ports,
         model::Model,
@@ -21,9 +26,6 @@ use crate::{
         client::{live, source::Source},
         commands::bindings,
     },
-    gateway::Northbound,
-    ovsdb::Change,
-    rows::Database,
 };
 
 /// Size limit for each binding table in a bundle, roughly 100,000 rows. When run in the pod, this
@@ -64,7 +66,7 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
             Some(reason) => Err(reason.clone()),
             None => Ok(()),
         };
-    for database in live::DATABASES {
+    for database in crate::cli::databases::DATABASES {
         // The other two databases need the chassis name from `Open_vSwitch`.
         let changes = match ensure_recorded(bundle, Database::OpenVSwitch) {
             Ok(()) => live::fetch_all_chassis(connection, &model, database)

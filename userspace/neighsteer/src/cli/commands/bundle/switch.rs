@@ -7,16 +7,20 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
+use neighsteer_openflow::{
+    switch::Switch,
+    unixctl::{UnixCtlError, UnixCtlSession},
+};
 use neighsteer_ovn::{
-    constants::DEFAULT_INTEGRATION_BRIDGE,
-    node_checks::{self, Subject},
+    diagnosis::node_checks::{self, Subject},
+    model::constants::DEFAULT_INTEGRATION_BRIDGE,
 };
 
 use super::add_part::{add_part, describe_error};
 use crate::{
     agent::{
-        Connection,
         bindings::shared_lookup::installed,
+        config::Connection,
         model::Model,
         monitor::resubmits::{TraceSource, trace_node_requests, trace_probes},
     },
@@ -27,10 +31,6 @@ use crate::{
         },
         client::live,
         commands::why,
-    },
-    openflow::{
-        Switch,
-        unixctl::{UnixCtlError, UnixCtlSession},
     },
 };
 
@@ -83,7 +83,7 @@ pub(super) async fn record(
 
     // Skip the integration bridge. It has hundreds of thousands of flows, and the relevant ones
     // show up in the traces.
-    let integration = live::external_id(model, "ovn-bridge")
+    let integration = crate::cli::databases::external_id(model, "ovn-bridge")
         .unwrap_or_else(|_| DEFAULT_INTEGRATION_BRIDGE.into());
     let bridges = model.rows().bridges.values().map(|bridge| &bridge.name);
     let switch = Switch::new(&connection.ovs_run_directory);

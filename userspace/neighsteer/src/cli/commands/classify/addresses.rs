@@ -5,10 +5,8 @@ use std::{
     net::{IpAddr, Ipv6Addr},
 };
 
-use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
+use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, ids::Mac, neighbour::MessageRole};
 use serde::Serialize;
-
-use crate::ids::Mac;
 
 /// The addresses in an ARP or NDP message. A field is `None` for an ICMPv6 Redirect, for other
 /// protocols, or if it was not captured.

@@ -13,17 +13,20 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_common::{Bytes, Notes, Policy, Verdict, classify};
+use neighsteer_common::{
+    classify::classify,
+    frame::Bytes,
+    ids::Mac,
+    policy::Policy,
+    verdict::{Notes, Verdict},
+};
 use serde::Serialize;
 
 use self::addresses::Addresses;
-use crate::{
-    cli::{
-        args::policy::PolicyArgs,
-        capture::read::{self, Capture, CaptureError, CapturedFrame},
-        output::{Finding, print::Output, terminal::print_to_stderr},
-    },
-    ids::Mac,
+use crate::cli::{
+    args::policy::PolicyArgs,
+    capture::read::{self, Capture, CaptureError, CapturedFrame},
+    output::{Finding, print::Output, terminal::print_to_stderr},
 };
 
 /// Size in bytes of the longest fixed NDP header (Redirect).

@@ -273,7 +273,7 @@ fn missing_file_error_includes_path() {
 
 #[test]
 fn recorded_ovn_probes_and_replies_pass_all_checks() {
-    let capture = crate::fixtures::Recorded::STALE_PROBES;
+    let capture = neighsteer_ovn::fixtures::Recorded::STALE_PROBES;
     let (output, result) = run_classify(&[BRIDGE_MAC_FLAG], Format::Json, capture);
     assert_eq!(result.unwrap(), all_readable(60));
     assert_eq!(output.matches(r#""notes":[]"#).count(), 60, "{output}");

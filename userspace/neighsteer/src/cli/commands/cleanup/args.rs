@@ -1,12 +1,11 @@
 //! Defines the command-line arguments and help text for `neighsteer cleanup`.
 
-use crate::{
-    cli::args::{
-        connection::{ConnectionArgs, StateArgs},
-        policy::BpffsArgs,
-        values::list_item,
-    },
-    topology::Prefix,
+use neighsteer_ovn::model::prefix::Prefix;
+
+use crate::cli::args::{
+    connection::{ConnectionArgs, StateArgs},
+    policy::BpffsArgs,
+    values::list_item,
 };
 
 /// The flags of `neighsteer cleanup`.

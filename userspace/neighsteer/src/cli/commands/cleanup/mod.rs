@@ -5,14 +5,22 @@ pub(super) mod report;
 mod static_rows;
 
 use anyhow::Context as _;
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_datapath::{detach::detach, other_versions};
+use neighsteer_openflow::{flow::Flow, ids::Cookie, switch::Switch, unixctl::UnixCtl};
+use neighsteer_ovn::{
+    model::{constants::SYSTEM_ID_KEY, rows::monitored::Database},
+    steering::{
+        plan::{COOKIE, LEASE_COOKIE, METERS, OVERRIDE_COOKIE},
+        redirect,
+    },
+};
 
 pub(crate) use self::args::CleanupArgs;
 use self::report::{BridgeReport, Report, print};
 use crate::{
     agent::{
-        NodeMode,
         bindings::{scan_limits, shared_lookup::installed::FlowsAndMeters},
+        mode::NodeMode,
         process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
         steering::reconcile::{Bridge, Purpose},
@@ -21,11 +29,6 @@ use crate::{
         client::live,
         output::{Finding, print::Output},
     },
-    datapath,
-    openflow::{Cookie, Flow, Switch, unixctl::UnixCtl},
-    plan::{COOKIE, LEASE_COOKIE, METERS, OVERRIDE_COOKIE},
-    redirect,
-    rows::Database,
 };
 
 /// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan
@@ -58,13 +61,13 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
 
     let bpffs = &args.bpffs.bpffs;
-    let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
+    let interfaces = other_versions::interfaces_of_every_version(bpffs)
         .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
     for interface in report.ok_or_record(interfaces).unwrap_or_default() {
         let detached = if args.dry_run {
             true
         } else {
-            let result = datapath::detach(&interface, bpffs);
+            let result = detach(&interface, bpffs);
             report.ok_or_record(result).is_some()
         };
         if detached {
@@ -111,7 +114,7 @@ fn lock_error(error: LockError) -> anyhow::Error {
 
 /// Clears any pause, then reconciles each bridge to its unsteered state.
 async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
     let skipped_note = "no-flood flags and static FDB entries were left as they are";
     let state = report.ok_or_record(StateFile::open(&args.state.state_dir).context(skipped_note));
@@ -218,9 +221,9 @@ async fn delete_shared_lookup(
 /// restores their previous control-plane policy. Returns the number of limits; a dry run only
 /// counts them.
 async fn delete_scan_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
-    let chassis = live::external_id(&model, SYSTEM_ID_KEY)?;
+    let chassis = crate::cli::databases::external_id(&model, SYSTEM_ID_KEY)?;
     // Limiting no routers removes every existing limit.
     let routers_to_limit = [].into();
     scan_limits::set_limits(&connection, &chassis, &routers_to_limit, args.dry_run).await

@@ -2,11 +2,11 @@
 
 use std::{io, net::IpAddr, sync::Arc};
 
+use neighsteer_contract::words::count;
+use neighsteer_ovn::mirroring::statics::StaticRow;
 use serde::Serialize;
 
-use crate::{
-    agent::format_error_chain, cli::output::print::Output, statics::StaticRow, words::count,
-};
+use crate::{agent::errors::format_error_chain, cli::output::print::Output};
 
 /// Maximum number of unrecognised static bindings to list in the text output.
 const MAX_LISTED: usize = 10;

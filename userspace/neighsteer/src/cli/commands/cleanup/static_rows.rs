@@ -3,6 +3,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Context as _;
+use neighsteer_ovn::{
+    mirroring::statics::{Mode, RowOperation, Target, recompute as plan_operations, targets},
+    model::{masquerade::Masquerade, rows::monitored::Database},
+};
+use neighsteer_ovsdb::wire::operation::Operation;
 
 use super::{
     args::CleanupArgs,
@@ -12,13 +17,10 @@ use crate::{
     agent::{
         bindings::static_rows::survey::{Gate, Survey, read_ovnkube_steering_gates},
         db::oneshot,
-        format_error_chain,
+        errors::format_error_chain,
         state::StateFile,
     },
     cli::client::live,
-    ovsdb::Operation,
-    rows::Database,
-    statics::{Masquerade, Mode, RowOperation, Target, recompute as plan_operations, targets},
 };
 
 /// The maximum number of rows that one transaction deletes.
@@ -56,7 +58,7 @@ async fn delete(
     recorded_ports: &BTreeSet<Arc<str>>,
     report: &mut Report,
 ) -> anyhow::Result<bool> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     // Infer from each bridge's flows whether OVN-Kubernetes' own steering feature gate is on.
     let mut feature_gates = read_ovnkube_steering_gates(&connection, &model).await;

@@ -1,25 +1,29 @@
 //! Checks each bridge shared by gateway routers for `doctor`: whether its ports are set up
 //! correctly, and whether the expected program is steering it.
 
-use neighsteer_ovn::node_checks::has_manager_synced;
+use neighsteer_contract::words::count;
+use neighsteer_datapath::{hook::Hook, load, netlink};
+use neighsteer_openflow::{flow::InstalledFlow, ids::Cookie, switch::Switch};
+use neighsteer_ovn::{
+    diagnosis::{audit, evidence::BlindSpot, node_checks::has_manager_synced},
+    model::topology::{BridgeGroup, SkipReason, UplinkPath, host_endpoint::HostEndpoint},
+    steering::plan::{
+        COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan,
+    },
+};
 
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
-        Config, Connection, NodeMode,
         api::{agent_status::AgentStatus, problems::cannot_heal_alone},
+        config::{Config, Connection},
         ebpf::{drop_support::why_cannot_drop, no_evidence::why_no_evidence},
-        format_error_chain,
+        errors::format_error_chain,
+        mode::NodeMode,
         model::Model,
         monitor::kernel,
     },
-    audit,
-    cli::{client::node_checks::read_live_bridge_state, commands::words::count},
-    datapath::{Hook, load, netlink},
-    diagnosis::incidents::BlindSpot,
-    openflow::{Cookie, InstalledFlow, Switch},
-    plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
-    topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
+    cli::client::node_checks::read_live_bridge_state,
 };
 
 /// The agent's settings and state, which determine the flows that `doctor` expects to find.
@@ -48,7 +52,7 @@ pub(super) async fn check(
             .groups
             .iter()
             .flat_map(BridgeGroup::counted_interfaces)
-            .filter(|name| netlink::has_shared_block(name))
+            .filter(|name| netlink::filter::has_shared_block(name))
             .map(ToString::to_string)
             .collect();
         topology.exclude_shared_blocks(model.rows(), &shared);
@@ -221,7 +225,7 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
         .counted_interfaces()
         .chain(group.counted_representor());
     for interface in interfaces.chain(&group.other_ports) {
-        if netlink::is_in_clsact(interface) {
+        if netlink::filter::is_in_clsact(interface) {
             report.warn(
                 format!("offload on {interface}"),
                 "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace, so \

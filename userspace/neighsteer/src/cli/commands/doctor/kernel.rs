@@ -3,18 +3,23 @@
 
 use std::path::Path;
 
+use neighsteer_datapath::{bpffs, error::DatapathError, hook::Hook, load};
+
 use super::report::Report;
 use crate::{
-    agent::format_error_chain,
+    agent::errors::format_error_chain,
     cli::{args::agent::HookArg, commands::datapath::other_version_pins},
-    datapath::{DatapathError, Hook, bpffs, load},
 };
 
 /// The oldest Linux version that the tests run on.
 const OLDEST_TESTED: (u32, u32) = (5, 10);
 
 pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
-    check_release(report, &load::kernel_release(), load::has_tcx());
+    check_release(
+        report,
+        &neighsteer_datapath::refusal::kernel_release(),
+        load::has_tcx(),
+    );
     match datapath {
         HookArg::Tc => check_program(report, Hook::Tc),
         HookArg::Xdp => check_program(report, Hook::Xdp),
@@ -67,7 +72,7 @@ pub(super) fn check_release(report: &mut Report, release: &str, has_tcx: Option<
         Some(false) => "clsact instead of TCX",
         None => "cannot test for TCX without the agent's privileges",
     };
-    let age = match load::kernel_version(release) {
+    let age = match neighsteer_datapath::refusal::kernel_version(release) {
         Some(version) if version < OLDEST_TESTED => "; older than any tested kernel",
         _ => "",
     };

@@ -1,10 +1,11 @@
 //! Tells how long the steering flows outlive an agent that has crashed.
 
-use super::report::Report;
-use crate::{
-    plan::{idle_timeout, steering_lease_flow},
-    rows::Rows,
+use neighsteer_ovn::{
+    model::rows::Rows,
+    steering::plan::{idle_timeout, steering_lease_flow},
 };
+
+use super::report::Report;
 
 // The defaults of Open vSwitch.
 const MAX_REVALIDATOR_MS: u32 = 500;

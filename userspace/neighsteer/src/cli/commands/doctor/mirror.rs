@@ -1,8 +1,10 @@
 //! Mirroring checks for `doctor`. These warn about untested OVN releases and report the mirror mode
 //! that the agent would use.
 
+use neighsteer_ovn::mirroring::mirror::Mode;
+
 use super::report::Report;
-use crate::{agent::model::Model, cli::commands::status::describe_mode, mirror::Mode};
+use crate::{agent::model::Model, cli::commands::status::describe_mode};
 
 pub(super) fn check_release(report: &mut Report, mode: &Mode) {
     if let Some(found) = mode.untested_version_warning() {

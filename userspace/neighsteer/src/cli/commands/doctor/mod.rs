@@ -17,28 +17,32 @@ mod tests;
 
 use std::time::Duration;
 
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_openflow::unixctl::UnixCtl;
+use neighsteer_ovn::{
+    model::{constants::SYSTEM_ID_KEY, rows::monitored::Database},
+    steering::plan::Gates,
+};
 
 use self::{bridges::ExpectedSteering, report::Report};
-use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
-        Config, Connection, HostConfig, NodeMode,
-        api::agent_status::AgentStatus,
-        api::problems::RESTORE_SYSTEM_ID,
-        api::socket::{Command, ControlError, request_as},
-        format_error_chain,
+        api::{
+            agent_status::AgentStatus,
+            problems::RESTORE_SYSTEM_ID,
+            socket::{Command, ControlError, request_as},
+        },
+        config::{Config, Connection},
+        dpu::host_agent::interfaces as observed_interfaces,
+        errors::format_error_chain,
+        mode::{HostConfig, NodeMode},
         model::Model,
-        observed_interfaces,
     },
     cli::{
+        args::agent::AgentSettings,
         client::live,
         commands::agent::dry_run,
         output::{Finding, print::Output},
     },
-    openflow::unixctl::UnixCtl,
-    plan::Gates,
-    rows::Database,
 };
 
 /// Delay before an error in the flows is checked again. ovnkube-node writes a new network's flows
@@ -74,7 +78,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
 }
 
 async fn check_all(settings: &AgentSettings) -> anyhow::Result<Report> {
-    let connection = settings.connection.parse(live::TIMEOUT)?;
+    let connection = settings.connection.parse(crate::cli::databases::TIMEOUT)?;
     let mut report = Report::default();
     let config = check_flags(&mut report, settings);
     kernel::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
@@ -210,12 +214,13 @@ async fn check_ovs_and_ovn(
 /// Reads the databases one at a time so that the report can identify which one failed.
 async fn check_databases(report: &mut Report, connection: &Connection) -> Option<Model> {
     let mut model = None;
-    for database in live::DATABASES {
+    for database in crate::cli::databases::DATABASES {
         let name = database.name();
         match live::model_up_to(database, connection).await {
             Ok(model_so_far) => {
                 // Without the chassis name, OVN's databases cannot be asked for this node's rows.
-                if let Err(error) = live::external_id(&model_so_far, SYSTEM_ID_KEY) {
+                if let Err(error) = crate::cli::databases::external_id(&model_so_far, SYSTEM_ID_KEY)
+                {
                     report.error(name, error.to_string(), RESTORE_SYSTEM_ID);
                     report_skipped_databases(report, database, "has no system-id");
                     return None;
@@ -248,7 +253,7 @@ const fn connection_advice(database: Database) -> &'static str {
 /// Warns about the databases that come after `failed`, since they cannot be read without it.
 fn report_skipped_databases(report: &mut Report, failed: Database, reason: &str) {
     let name = failed.name();
-    for database in live::DATABASES {
+    for database in crate::cli::databases::DATABASES {
         if database > failed {
             let found = format!("not checked, because {name} {reason}");
             report.warn(database.name(), found, format!("repair {name} first"));

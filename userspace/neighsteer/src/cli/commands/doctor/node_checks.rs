@@ -2,22 +2,26 @@
 //! packet paths, resubmit count and verdict (whether the bridge needs steering).
 
 use neighsteer_contract::need::{Answer, Load, Setup};
-use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject, load};
+use neighsteer_openflow::{description::PortDescription, flow::InstalledFlow};
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::FollowerNoFlood,
+        incidents::Cause,
+        node_checks::{Daemon, DaemonState, Subject, load},
+    },
+    steering::plan::awaits_manager,
+};
 
 use super::report::Report;
 use crate::{
     agent::{
-        Connection,
+        config::Connection,
         monitor::{needs, resubmits::trace_node_requests},
     },
-    audit::FollowerNoFlood,
     cli::client::{
         live,
         node_checks::{bridge_faults, controller_state},
     },
-    diagnosis::incidents::Cause,
-    openflow::{InstalledFlow, PortDescription},
-    plan::awaits_manager,
 };
 
 pub(super) async fn check_controller(report: &mut Report, connection: &Connection) {

@@ -1,12 +1,19 @@
 //! Checks that the Node and UplinkState objects are readable and usable, as part of `doctor`.
 
+use neighsteer_contract::words::count;
+use neighsteer_ovn::{
+    mirroring::statics::{self, OwnNode, Warning},
+    model::prefix::Prefix,
+};
+use neighsteer_sources::SourceConfig;
+
 use super::report::Report;
 use crate::{
-    agent::{NodeConfig, bindings::node_ips::ADD_OWN_NODE, format_error_chain, model::Model},
-    cli::{client::node_objects::read_inventory, commands::words::count},
-    sources::SourceConfig,
-    statics::{self, OwnNode, Warning},
-    topology::Prefix,
+    agent::{
+        bindings::node_ips::ADD_OWN_NODE, config::NodeConfig, errors::format_error_chain,
+        model::Model,
+    },
+    cli::client::node_objects::read_inventory,
 };
 
 /// Checks the Node and `UplinkState` objects from `--nodes`, and returns the masquerade subnets

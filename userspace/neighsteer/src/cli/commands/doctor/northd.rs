@@ -7,14 +7,17 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlError};
+use neighsteer_ovn::model::rows::StringMap;
 use tokio::time::sleep;
 
 use super::report::Report;
 use crate::{
-    agent::{Connection, format_error_chain, model::Model, monitor::daemons::ovn_directories},
+    agent::{
+        config::Connection, errors::format_error_chain, model::Model,
+        monitor::daemons::ovn_directories,
+    },
     cli::client::live,
-    openflow::unixctl::{UnixCtl, UnixCtlError},
-    rows::StringMap,
 };
 
 const DAEMON: &str = "ovn-northd";

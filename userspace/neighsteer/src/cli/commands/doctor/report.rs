@@ -5,10 +5,10 @@
 
 use std::{error::Error, fmt::Display, io, iter::successors};
 
-pub(super) use neighsteer_contract::doctor::Verdict;
+use neighsteer_contract::doctor::Verdict;
 use serde::Serialize;
 
-use crate::{agent::format_error_chain, cli::output::print::Output};
+use crate::{agent::errors::format_error_chain, cli::output::print::Output};
 
 type Check = neighsteer_contract::doctor::Check<String>;
 
@@ -90,8 +90,9 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_openflow::unixctl::UnixCtlError;
+
     use super::*;
-    use crate::openflow::unixctl::UnixCtlError;
 
     #[test]
     fn root_is_suggested_only_for_permission_errors() {

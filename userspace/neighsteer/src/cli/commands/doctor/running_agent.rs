@@ -3,17 +3,17 @@
 
 use std::{iter::once, path::Path};
 
-use neighsteer_contract::health::TO_DO;
-use neighsteer_ovn::shared_lookup::State;
+use neighsteer_contract::{doctor::Verdict, health::TO_DO};
+use neighsteer_ovn::mirroring::shared_lookup::State;
 
-use super::report::{Report, Verdict};
+use super::report::Report;
 use crate::{
     agent::{
         api::{
             agent_status::AgentStatus, health::Finding, problems::healing_problem,
             socket::ControlError,
         },
-        format_error_chain,
+        errors::format_error_chain,
         process::lock,
         state::StateFile,
     },

@@ -3,20 +3,22 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_contract::words::count;
+use neighsteer_ovn::{
+    mirroring::statics::{Owner, StaticRow},
+    model::masquerade::Masquerade,
+};
+
 use super::report::Report;
 use crate::{
     agent::{
-        Connection,
         bindings::static_rows::survey::{Survey, read_ovnkube_steering_gates},
-        format_error_chain,
+        config::Connection,
+        errors::format_error_chain,
         model::Model,
         state::StateFile,
     },
-    cli::{
-        args::agent::AgentSettings,
-        commands::{cleanup::report::LIST_FOREIGN_ROWS_COMMAND, words::count},
-    },
-    statics::{Masquerade, Owner, StaticRow},
+    cli::{args::agent::AgentSettings, commands::cleanup::report::LIST_FOREIGN_ROWS_COMMAND},
 };
 
 const CHECK: &str = "static bindings";

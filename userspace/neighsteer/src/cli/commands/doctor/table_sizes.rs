@@ -3,18 +3,26 @@
 
 use std::sync::Arc;
 
+use neighsteer_contract::words::count;
+use neighsteer_openflow::unixctl::UnixCtl;
+use neighsteer_ovn::{
+    diagnosis::{
+        evidence::BindingTable,
+        incidents::{BindingGrowth, RowCounts},
+    },
+    mirroring::mirror::GroupMembers,
+    model::topology::BridgeGroup,
+};
+
 use super::report::Report;
 use crate::{
     agent::{
-        Connection, format_error_chain,
+        config::Connection,
+        errors::format_error_chain,
         model::Model,
-        monitor::{fdb_size, kernel},
+        monitor::{kernel, switch::fdb_size},
     },
-    cli::{client::live, commands::words::count},
-    diagnosis::incidents::{BindingGrowth, BindingTable, RowCounts},
-    mirror::GroupMembers,
-    openflow::unixctl::UnixCtl,
-    topology::BridgeGroup,
+    cli::client::live,
 };
 
 /// Checks how full the kernel's neighbour tables are.

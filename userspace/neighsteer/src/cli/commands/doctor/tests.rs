@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{
-    bridges::check_steering,
-    report::{Report, Verdict},
-    *,
-};
-use crate::{
-    cli::output::{Format, tests::printed_as},
+use neighsteer_contract::doctor::Verdict;
+use neighsteer_openflow::{flow::InstalledFlow, parse::parse_dump};
+use neighsteer_ovn::{
     fixtures::Node,
-    openflow::{InstalledFlow, parse_dump},
-    plan::{Install, plan},
-    topology::BridgeGroup,
+    model::topology::BridgeGroup,
+    steering::plan::{Install, plan},
 };
+
+use super::{bridges::check_steering, report::Report, *};
+use crate::cli::output::{Format, tests::printed_as};
 
 const OVNKUBE_COOKIE: &str = "0xdeff105";
 
@@ -63,7 +61,7 @@ fn dpu_warns_about_ipv6_and_dpu_host_rejects_steering() {
 }
 
 fn group() -> BridgeGroup {
-    let leave_unchanged = |_: &mut crate::fixtures::Network| {};
+    let leave_unchanged = |_: &mut neighsteer_ovn::fixtures::Network| {};
     let secondary_networks = [];
     let node = Node::with_two_followers(leave_unchanged, secondary_networks);
     node.topology().group("breth0").unwrap().clone()
@@ -88,7 +86,7 @@ fn flows_with_cookie(cookie: &str) -> Vec<InstalledFlow> {
 
 #[test]
 fn steering_verdict_depends_on_flow_owner() {
-    let ours = format!("{}", crate::plan::COOKIE);
+    let ours = format!("{}", neighsteer_ovn::steering::plan::COOKIE);
     let stopped_observer = ExpectedSteering {
         steering: false,
         is_agent_running: false,

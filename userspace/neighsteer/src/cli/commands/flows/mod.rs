@@ -7,20 +7,28 @@ mod tests;
 
 use std::{io, sync::Arc};
 
+use neighsteer_contract::words::count;
+use neighsteer_openflow::{
+    changes::FlowChanges,
+    error::SwitchError,
+    flow::{Flow, InstalledFlow},
+    switch::Switch,
+};
+use neighsteer_ovn::{
+    model::topology::BridgeGroup,
+    steering::plan::{COOKIE, Gates, Install, ManagerBehaviours, diff, plan},
+};
 use serde::Serialize;
 
 use self::shared_lookup::LookupFlows;
-use super::{audit::select_groups, words::count};
+use super::audit::select_groups;
 use crate::{
-    agent::{format_error_chain, monitor::switch::integration_bridge},
+    agent::{errors::format_error_chain, monitor::switch::integration_bridge},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, print::Output},
     },
-    openflow::{Flow, FlowChanges, InstalledFlow, Switch, SwitchError},
-    plan::{COOKIE, Gates, Install, ManagerBehaviours, diff, plan},
-    topology::BridgeGroup,
 };
 
 /// The flags of `neighsteer flows`.
@@ -74,7 +82,7 @@ struct BridgeFlows {
 /// Prints the flows that steering requires, whether or not it is enabled. With `--diff`, returns
 /// [`Finding::Found`] if the installed flows differ.
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let switch = Switch::new(&connection.ovs_run_directory);
     if args.bridge.as_deref() == Some(&*integration_bridge(model.rows())) {

@@ -5,7 +5,12 @@
 use std::{collections::BTreeSet, io, sync::Arc};
 
 use anyhow::Context as _;
-use neighsteer_ovn::shared_lookup::{self, METER_RATE};
+use neighsteer_contract::words::count;
+use neighsteer_openflow::{changes::FlowChanges, flow::Flow, switch::Switch};
+use neighsteer_ovn::{
+    mirroring::shared_lookup::{self, METER_RATE},
+    model::topology::BridgeGroup,
+};
 use serde::Serialize;
 
 use crate::{
@@ -17,9 +22,6 @@ use crate::{
         commands::audit::select_groups,
         output::{Finding, print::Output},
     },
-    openflow::{Flow, FlowChanges, Switch},
-    topology::BridgeGroup,
-    words::count,
 };
 
 /// The flows and meters that the shared lookup should have.

@@ -1,11 +1,10 @@
 //! Tests the text, JSON and diff output of `neighsteer flows` on a single-network node.
 
+use neighsteer_openflow::parse::parse_dump;
+use neighsteer_ovn::fixtures::{Network, Node};
+
 use super::*;
-use crate::{
-    cli::output::Format,
-    fixtures::{Network, Node},
-    openflow::parse_dump,
-};
+use crate::cli::output::Format;
 
 /// The flow dump of an empty bridge.
 const NO_FLOWS: &str = "";

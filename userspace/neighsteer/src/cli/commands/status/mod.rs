@@ -8,29 +8,29 @@ mod wait;
 use std::{io, time::Duration};
 
 use clap::ValueEnum as _;
-use neighsteer_contract::{health::Level, status::shared_lookup_warning};
-use neighsteer_ovn::shared_lookup::{self, State};
+use neighsteer_contract::{health::Level, status::shared_lookup_warning, words::count};
+use neighsteer_ovn::{
+    mirroring::{
+        mirror,
+        shared_lookup::{self, State},
+    },
+    steering::{plan::COOKIE, redirect},
+};
 
 use self::{
     summary::Verbosity,
     wait::{health_after_wait, wait_until_healthy},
 };
-use super::words::count;
 use crate::{
     agent::{
-        api::{
-            agent_status::{AgentStatus, DatapathStatus},
-            problems::problems,
-        },
+        api::{agent_status::AgentStatus, problems::problems},
+        ebpf::datapath_status::DatapathStatus,
         steering::{BridgeSteering, lasting::Lasting},
     },
     cli::{
         args::{connection::StateArgs, values::seconds},
         output::{Finding, print::Output},
     },
-    mirror,
-    plan::COOKIE,
-    redirect,
 };
 
 /// The flags of `neighsteer status`.

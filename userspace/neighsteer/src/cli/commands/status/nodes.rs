@@ -1,9 +1,10 @@
 //! Formats the section of `neighsteer status` that covers Node objects and static bindings for node
 //! IPs.
 
-use crate::{
-    agent::api::agent_status::AgentStatus, cli::commands::words::count, statics::Strategy,
-};
+use neighsteer_contract::words::count;
+use neighsteer_ovn::mirroring::statics::Strategy;
+
+use crate::agent::api::agent_status::AgentStatus;
 
 /// Describes how followers resolve node IPs and why that strategy was chosen.
 pub(in crate::cli) fn describe_strategy(strategy: Strategy, why: &str) -> String {

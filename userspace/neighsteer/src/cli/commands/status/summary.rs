@@ -7,14 +7,12 @@
 use neighsteer_contract::{
     health::{Health, Level},
     need::{Answer, Need},
+    words::count,
 };
 
-use crate::{
-    agent::{
-        api::{agent_status::AgentStatus, warnings::next_step},
-        healing,
-    },
-    words::count,
+use crate::agent::{
+    api::{agent_status::AgentStatus, warnings::next_step},
+    healing,
 };
 
 /// Maximum number of incidents to list without `--details`.

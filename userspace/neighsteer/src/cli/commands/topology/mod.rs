@@ -6,20 +6,24 @@ mod tests;
 
 use std::{collections::BTreeMap, io};
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_contract::words::count;
+use neighsteer_ovn::{
+    mirroring::statics::Strategy,
+    model::topology::{
+        BridgeGroup, GatewayRouter, IngressPort, SkipReason, Skipped, Topology,
+        host_endpoint::HostEndpoint,
+    },
+};
 use serde::Serialize;
 
-use super::{status::nodes::describe_strategy, words::count};
+use super::status::nodes::describe_strategy;
 use crate::{
     agent::api::{agent_status::AgentStatus, socket::Command},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
         output::{Finding, print::Output},
-    },
-    ids::OfPort,
-    statics::Strategy,
-    topology::{
-        BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, SkipReason, Skipped, Topology,
     },
 };
 
@@ -179,7 +183,7 @@ fn member_rows(group: &BridgeGroup) -> Vec<[String; 4]> {
     };
     let port_row = |role, port: &IngressPort| row(role, port.ofport, &port.name, "-");
     let router_row = |role, router: &GatewayRouter| {
-        let network = neighsteer_ovn::gateway::network_name(router.network.as_deref());
+        let network = neighsteer_ovn::model::gateway::network_name(router.network.as_deref());
         row(role, router.ofport, &router.name, &network)
     };
     let mut rows: Vec<_> = group

@@ -1,10 +1,9 @@
 //! Tests the text and JSON output of `neighsteer topology` on synthetic and recorded nodes.
 
+use neighsteer_ovn::fixtures::{Network, Node, Recorded};
+
 use super::*;
-use crate::{
-    cli::output::tests::printed,
-    fixtures::{Network, Node, Recorded},
-};
+use crate::cli::output::tests::printed;
 
 fn topology() -> Topology {
     let mut green = Network::user_defined("green", 4);

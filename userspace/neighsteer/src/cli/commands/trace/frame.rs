@@ -9,15 +9,15 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-
-use crate::{
-    cli::{
-        capture::read::{self, Capture},
-        output::terminal::print_to_stderr,
-    },
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::model::{
     frames::{Message, NeighbourMessage},
-    ids::Mac,
     topology::BridgeGroup,
+};
+
+use crate::cli::{
+    capture::read::{self, Capture},
+    output::terminal::print_to_stderr,
 };
 
 /// Ethernet header length in bytes. Shorter frames have no fields to trace.

@@ -7,21 +7,23 @@ mod report;
 mod tests;
 
 use anyhow::Context as _;
-use neighsteer_common::{Bytes, classify};
+use neighsteer_common::{classify::classify, frame::Bytes};
+use neighsteer_openflow::{ids::Port, switch::Switch, unixctl::UnixCtlSession};
+use neighsteer_ovn::{
+    diagnosis::audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
+    model::topology::BridgeGroup,
+};
 
 use self::{frame::FrameArgs, report::Report};
 use super::audit::select_groups;
 use crate::{
     agent::monitor::resubmits::{observe, trace_deliveries},
-    audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         capture::read::hex,
         client::live,
         output::{Finding, print::Output},
     },
-    openflow::{Port, Switch, unixctl::UnixCtlSession},
-    topology::BridgeGroup,
 };
 
 /// The flags of `neighsteer trace`.
@@ -68,7 +70,7 @@ fn is_tagged(frame: &[u8]) -> bool {
 /// Runs `ofproto/trace` on each frame. Returns [`Finding::Found`] if any trace contradicts the
 /// classifier.
 pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     // Validate the input before contacting any daemon.
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;

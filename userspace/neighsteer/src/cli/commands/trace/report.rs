@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeSet, io, ops::RangeInclusive, sync::Arc};
 
+use neighsteer_openflow::ids::Cookie;
+use neighsteer_ovn::diagnosis::audit::{
+    Delivery, Disagreement, RESUBMIT_LIMIT, Step, Translation, Visit,
+};
 use serde::Serialize;
 
-use crate::{
-    audit::{Delivery, Disagreement, RESUBMIT_LIMIT, Step, Translation, Visit},
-    cli::{commands::classify::Classified, output::print::Output},
-    openflow::Cookie,
-};
+use crate::cli::{commands::classify::Classified, output::print::Output};
 
 /// The tables that hold the flows created by our `learn` actions.
 const OUR_TABLES: RangeInclusive<u8> = 52..=60;

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
-use super::{report::Report, *};
-use crate::{
-    audit::{PortNames, Translation, deliveries},
-    cli::output::tests::printed,
+use neighsteer_ovn::{
+    diagnosis::audit::{PortNames, Translation, deliveries},
     fixtures::{Network, Node},
 };
+
+use super::{report::Report, *};
+use crate::cli::output::tests::printed;
 
 const ALL_BRIDGES: bool = true;
 const FIRST_BRIDGE_ONLY: bool = false;

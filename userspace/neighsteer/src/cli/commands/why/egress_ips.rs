@@ -3,17 +3,17 @@
 
 use std::net::IpAddr;
 
-use neighsteer_ovn::healing::{Assignment, SilentEgressIp};
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    diagnosis::why::{Check, OnWire, Part, changes_note},
+    healing::{Assignment, SilentEgressIp},
+    model::gateway::{FrameKind, Gateway, Role},
+};
 
 use super::{examiner::Examiner, lock};
-use crate::{
-    agent::{
-        api::{agent_status::AgentStatus, socket::Command},
-        healing::State,
-    },
-    diagnosis::why::{Check, OnWire, Part, changes_note},
-    gateway::{FrameKind, Gateway, Role},
-    ids::Mac,
+use crate::agent::{
+    api::{agent_status::AgentStatus, socket::Command},
+    healing::State,
 };
 
 /// How long return traffic must be absent before we report it. A shorter gap could just be a slow

@@ -7,8 +7,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::Mutex;
-use tokio::time::sleep;
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::unixctl::FdbEntry;
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::{FollowerNoFlood, PortNames},
+        evidence::BindingTable,
+        why::{
+            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
+            Steering, verdict,
+        },
+    },
+    mirroring::{mirror::GroupMembers, statics::Owner},
+    model::{
+        gateway::{Gateway, Role},
+        topology::{BridgeGroup, GatewayRouter},
+    },
+};
+use tokio::{sync::Mutex, time::sleep};
 
 use super::{
     frames::{Frames, fdb_port, match_same_flows},
@@ -19,21 +35,7 @@ use super::{
 };
 use crate::{
     agent::{api::socket::Command, model::Model},
-    audit::{FollowerNoFlood, PortNames},
     cli::client::source::{NotTraced, Source},
-    diagnosis::{
-        incidents::BindingTable,
-        why::{
-            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
-            Steering, verdict,
-        },
-    },
-    gateway::{Gateway, Role},
-    ids::Mac,
-    mirror::GroupMembers,
-    openflow::unixctl::FdbEntry,
-    statics::Owner,
-    topology::{BridgeGroup, GatewayRouter},
 };
 
 /// How long the resolver's lease can be absent in normal operation. The lease is an expiring flow

@@ -3,14 +3,18 @@
 
 use std::net::IpAddr;
 
-use super::probe;
-use crate::{
-    audit::Fields,
-    frames::NeighbourMessage,
-    ids::Mac,
-    openflow::{InstalledFlow, Port, unixctl::FdbEntry},
-    topology::{BridgeGroup, GatewayRouter, Prefix},
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{flow::InstalledFlow, ids::Port, unixctl::FdbEntry};
+use neighsteer_ovn::{
+    diagnosis::audit::Fields,
+    model::{
+        frames::NeighbourMessage,
+        prefix::Prefix,
+        topology::{BridgeGroup, GatewayRouter},
+    },
 };
+
+use super::probe;
 
 /// A locally administered placeholder for when the neighbour's MAC is unknown.
 const PLACEHOLDER_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
@@ -126,8 +130,9 @@ pub(super) fn match_same_flows(flows: &[InstalledFlow], one: IpAddr, other: IpAd
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_openflow::parse::parse_dump;
+
     use super::*;
-    use crate::openflow::parse_dump;
 
     #[test]
     fn destinations_are_alike_only_if_all_prefixes_agree() {

@@ -2,15 +2,17 @@
 
 use std::{io, net::IpAddr};
 
-use neighsteer_ovn::node_checks::has_manager_synced;
+use neighsteer_datapath::netlink::route_to;
+use neighsteer_ovn::{
+    diagnosis::{
+        node_checks::has_manager_synced,
+        why::{Check, HostRoute, Part, Route},
+    },
+    model::gateway::Path,
+};
 use nix::net::if_::if_indextoname;
 
 use super::examiner::Examiner;
-use crate::{
-    datapath::netlink::route_to,
-    diagnosis::why::{Check, HostRoute, Part, Route},
-    gateway::Path,
-};
 
 /// Returns the faults of the host's interface, and how the host's route differs from `route`.
 pub(super) async fn checks(

@@ -3,13 +3,14 @@
 
 use std::net::IpAddr;
 
-use crate::{
-    agent::monitor::kernel::host_interface,
-    datapath::netlink,
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::netlink;
+use neighsteer_ovn::{
     diagnosis::why::{Check, changes_note},
-    ids::Mac,
-    topology::BridgeGroup,
+    model::topology::BridgeGroup,
 };
+
+use crate::agent::monitor::kernel::host_interface;
 
 pub(super) struct HostEntry {
     interface: String,

@@ -29,6 +29,13 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use neighsteer_contract::why::Why;
+use neighsteer_ovn::{
+    diagnosis::why::{
+        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
+        explain_dead_next_hop, verdict,
+    },
+    model::gateway::{Gateway, Path, network_name},
+};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Mutex,
@@ -46,11 +53,6 @@ use crate::{
         output::{Finding, print::Output},
         signals,
     },
-    diagnosis::why::{
-        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
-        explain_dead_next_hop, verdict,
-    },
-    gateway::{Gateway, Path, network_name},
 };
 
 /// The flags of `neighsteer why`.

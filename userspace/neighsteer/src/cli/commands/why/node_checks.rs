@@ -7,19 +7,19 @@
 use std::net::IpAddr;
 
 use anyhow::anyhow;
-use neighsteer_ovn::node_checks::{Fault, port_faults};
-
-use super::examiner::Examiner;
-use crate::{
-    cli::client::{
-        node_checks::{controller_fault, query_open_faults, read_bridge_state},
-        source::Source,
-    },
+use neighsteer_ovn::{
     diagnosis::{
         incidents::Cause,
+        node_checks::{Fault, port_faults},
         why::{Check, Outcome, Part},
     },
-    topology::{SkipReason, Topology},
+    model::topology::{SkipReason, Topology},
+};
+
+use super::examiner::Examiner;
+use crate::cli::client::{
+    node_checks::{controller_fault, query_open_faults, read_bridge_state},
+    source::Source,
 };
 
 /// Adds the node's faults to `checks`. A fault that affects this path replaces the check that

@@ -14,21 +14,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer_common::{Bytes, ParsedHeaders};
+use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, ids::Mac};
+use neighsteer_datapath::{
+    neighbor_socket::{CapturedFrame, NeighborSocket},
+    packet::PacketSocket,
+};
+use neighsteer_ovn::{
+    diagnosis::evidence::ProbeReplies,
+    model::{
+        frames::{Message, NeighbourMessage},
+        gateway::{FrameKind, Gateway, ReceivedFrame},
+        topology::BridgeGroup,
+    },
+};
 use nix::net::if_::if_nametoindex;
 
 use super::host_entry::HostEntry;
-use crate::{
-    datapath::{
-        neighbor_socket::{CapturedFrame, NeighborSocket},
-        packet::PacketSocket,
-    },
-    diagnosis::incidents::ProbeReplies,
-    frames::{Message, NeighbourMessage},
-    gateway::{FrameKind, Gateway, ReceivedFrame},
-    ids::Mac,
-    topology::BridgeGroup,
-};
 
 /// How long each attempt waits for replies, in ms. We always wait the full time in case a second
 /// host replies.

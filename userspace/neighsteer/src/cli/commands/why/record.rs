@@ -8,6 +8,17 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::unixctl::FdbEntry;
+use neighsteer_ovn::{
+    diagnosis::{evidence::BindingTable, why::check_route},
+    model::{
+        gateway::{Gateway, Northbound},
+        topology::BridgeGroup,
+    },
+    steering::plan::COOKIE,
+};
+
 use super::{
     frames::{Frame, Frames},
     running,
@@ -22,12 +33,6 @@ use crate::{
         monitor::resubmits::flow as trace_input,
     },
     cli::bundle::{Bundle, parts},
-    diagnosis::{incidents::BindingTable, why::check_route},
-    gateway::{Gateway, Northbound},
-    ids::Mac,
-    openflow::unixctl::FdbEntry,
-    plan::COOKIE,
-    topology::BridgeGroup,
 };
 
 /// Addresses from the documentation ranges. Their traces stand in for any destination behind a next

@@ -3,6 +3,15 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    diagnosis::{
+        incidents::Record,
+        why::{Agent, Check, CheckedPath, Part},
+    },
+    model::topology::{BridgeGroup, GatewayRouter},
+    steering::redirect::Redirect,
+};
 use serde::Deserialize;
 
 use crate::{
@@ -15,13 +24,6 @@ use crate::{
         messages::{Message, Probe},
     },
     cli::client::source::Source,
-    diagnosis::{
-        incidents::Record,
-        why::{Agent, Check, CheckedPath, Part},
-    },
-    ids::Mac,
-    redirect::Redirect,
-    topology::{BridgeGroup, GatewayRouter},
 };
 
 /// What the agent is doing on one bridge.

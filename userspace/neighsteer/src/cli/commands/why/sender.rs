@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::bail;
-
-use crate::{
+use neighsteer_ovn::model::{
     gateway::{Northbound, Path, Pod, is_network_named, network_name},
     topology::{BridgeGroup, GatewayRouter, Topology},
 };
@@ -145,8 +144,9 @@ fn namespace_and_udn(router: &GatewayRouter) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_ovn::fixtures::Recorded;
+
     use super::*;
-    use crate::fixtures::Recorded;
 
     #[test]
     fn sender_resolves_from_network_router_namespace_or_pod() {

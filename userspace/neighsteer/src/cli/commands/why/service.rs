@@ -1,11 +1,12 @@
 //! Checks whether a load balancer answers ARP or NDP for a Service's address in the node's subnet.
 //! Pods do not depend on that, because OVN translates the address, but external clients do.
 
-use super::{examiner::Examiner, lock};
-use crate::{
+use neighsteer_ovn::{
     diagnosis::why::{Check, OnWire, Part, changes_note},
-    gateway::{Gateway, Role},
+    model::gateway::{Gateway, Role},
 };
+
+use super::{examiner::Examiner, lock};
 
 /// Probes the address in question. Returns no checks if no other host could answer for it.
 pub(super) async fn checks(examiner: &Examiner<'_>) -> anyhow::Result<Vec<Check>> {

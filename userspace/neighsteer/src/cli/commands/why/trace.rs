@@ -3,15 +3,17 @@
 
 use std::sync::Arc;
 
-use super::frames::Frame;
-use crate::{
-    agent::monitor::resubmits::trace_deliveries,
-    audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
-    cli::client::source::Control,
-    diagnosis::why::Steering,
-    plan::{COOKIE, MANAGER_COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
-    topology::{BridgeGroup, GatewayRouter},
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
+        why::Steering,
+    },
+    model::topology::{BridgeGroup, GatewayRouter},
+    steering::plan::{COOKIE, MANAGER_COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
 };
+
+use super::frames::Frame;
+use crate::{agent::monitor::resubmits::trace_deliveries, cli::client::source::Control};
 
 /// Maximum number of actions to print per flow. A fan-out flow has one for every router.
 const MAX_ACTIONS: usize = 4;

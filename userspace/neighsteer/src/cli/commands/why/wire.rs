@@ -10,7 +10,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer_ovn::node_checks::DaemonState;
+use neighsteer_common::ids::Mac;
+use neighsteer_datapath::read::now_ns;
+use neighsteer_openflow::ids::Port;
+use neighsteer_ovn::{
+    diagnosis::{
+        audit::Fields,
+        evidence::BindingTable,
+        node_checks::DaemonState,
+        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
+    },
+    model::gateway::FrameKind,
+};
 use tokio::time::sleep;
 
 use super::{
@@ -20,16 +31,7 @@ use super::{
 };
 use crate::{
     agent::messages::Probe,
-    audit::Fields,
     cli::client::{live, node_checks::controller_state, source::Source},
-    datapath::read::now_ns,
-    diagnosis::{
-        incidents::BindingTable,
-        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
-    },
-    gateway::FrameKind,
-    ids::Mac,
-    openflow::Port,
 };
 
 /// Maximum number of distinct MACs from the routers' bindings to probe.

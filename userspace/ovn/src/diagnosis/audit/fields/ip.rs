@@ -5,8 +5,9 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use neighsteer_common::ids::Mac;
+
 use super::Fields;
-use crate::ids::Mac;
 
 // IP protocol numbers.
 const HOP_BY_HOP: u8 = 0;

@@ -9,7 +9,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-use crate::ids::Mac;
+use neighsteer_common::ids::Mac;
 
 /// The lowest EtherType. Lower values are lengths (IEEE 802.3).
 const MIN_ETHER_TYPE: u16 = 0x0600;

@@ -3,12 +3,18 @@
 
 use std::net::IpAddr;
 
-use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Policy, classify};
+use neighsteer_common::{
+    classify::classify,
+    frame::Bytes,
+    node_addresses::NodeAddresses,
+    policy::Policy,
+    verdict::{Decision, Kind},
+};
 
 use super::*;
 use crate::{
-    diagnosis::audit::{Message, NeighbourMessage, TrafficKind, probes},
-    model::frames::FrameError,
+    diagnosis::audit::{TrafficKind, probes},
+    model::frames::{FrameError, Message, NeighbourMessage},
 };
 
 fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> NeighbourMessage {
@@ -25,7 +31,7 @@ fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> Neighbo
 /// Asserts that the frame is free of anomalies, and returns its kind and the classifier's decision.
 #[track_caller]
 fn classify_well_formed(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision) {
-    let mac: crate::ids::Mac = BRIDGE_MAC.parse().unwrap();
+    let mac: neighsteer_common::ids::Mac = BRIDGE_MAC.parse().unwrap();
     let policy = Policy {
         bridge_mac: mac.0,
         gateway_vlan: vlan,
@@ -38,7 +44,7 @@ fn classify_well_formed(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision) {
 
 #[test]
 fn generated_frames_are_well_formed() {
-    use Message::*;
+    use crate::model::frames::Message::*;
     let v4 = "172.18.0.1";
     let v6 = "fd00::1";
     let node4 = "172.18.0.3";

@@ -9,12 +9,15 @@ mod rules;
 mod translation;
 mod translation_properties;
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{
+    description::PortDescription, ids::Port, parse::parse_dump, unixctl::FdbEntry,
+};
+
 use crate::{
     diagnosis::audit::{BridgeAudit, Finding, Observed, PortNames, audit},
     fixtures::{BRIDGE_MAC, Network, Node},
-    ids::OfPort,
     model::topology::BridgeGroup,
-    openflow::{Port, PortDescription, parse_dump, unixctl::FdbEntry},
     steering::plan::{BridgePlan, Gates, Install, plan},
 };
 

@@ -103,7 +103,7 @@ fn untagged_overlay(order: Order) -> Bridge {
 }
 
 /// Applies `change` to the match of each of our flows, except the steering flows.
-fn change_matches(bridge: &mut Bridge, change: impl Fn(&mut crate::openflow::Match)) {
+fn change_matches(bridge: &mut Bridge, change: impl Fn(&mut neighsteer_openflow::matching::Match)) {
     for installed in &mut bridge.observed.flows {
         if installed.flow.cookie == crate::steering::plan::COOKIE
             && installed.flow.priority != crate::steering::plan::STEERING_PRIORITY

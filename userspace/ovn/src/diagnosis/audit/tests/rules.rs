@@ -18,7 +18,7 @@ fn correctly_configured_bridge_passes() {
 
 #[test]
 fn steering_installed_by_manager_passes() {
-    let ovnkube_cookie = crate::openflow::Cookie(0xdeff105);
+    let ovnkube_cookie = neighsteer_openflow::ids::Cookie(0xdeff105);
     let mut bridge = Bridge::steered();
     for installed in &mut bridge.observed.flows {
         installed.flow.cookie = ovnkube_cookie;
@@ -90,7 +90,7 @@ fn older_release_only_fans_out_services_and_internal_arp() {
 #[test]
 fn each_missing_flow_is_named() {
     let mut bridge = Bridge::with_secondary_ports(&[7]);
-    let is_advertisement = |installed: &crate::openflow::InstalledFlow| {
+    let is_advertisement = |installed: &neighsteer_openflow::flow::InstalledFlow| {
         installed.flow.matches.icmpv6_type == Some(136)
     };
     bridge

@@ -1,13 +1,13 @@
 //! Tests for parsing `ofproto/trace` output and comparing it with the classifier's decision.
 
-use neighsteer_common::Decision;
+use neighsteer_common::verdict::Decision;
+use neighsteer_openflow::ids::Port;
 
 use super::*;
 use crate::{
     diagnosis::audit::{
         DatapathPorts, Disagreement, TracedFrame, Translation, deliveries, disagreements,
     },
-    openflow::Port,
     steering::plan::STEERING_PRIORITY,
 };
 
@@ -47,7 +47,7 @@ fn trace_is_parsed_per_bridge() {
     let first = &translation.visits[0].steps[0];
     assert_eq!(
         (first.table, first.priority, first.cookie),
-        (0, Some(10), crate::openflow::Cookie(0xdeff105))
+        (0, Some(10), neighsteer_openflow::ids::Cookie(0xdeff105))
     );
     assert_eq!(
         first.actions,

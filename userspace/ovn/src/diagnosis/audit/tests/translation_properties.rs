@@ -1,8 +1,9 @@
 //! Property tests for the `ofproto/trace` parser, using generated and corrupted traces.
 
+use neighsteer_openflow::ids::Cookie;
 use proptest::{collection::vec, prelude::*, sample::Index};
 
-use crate::{diagnosis::audit::Translation, openflow::Cookie};
+use crate::diagnosis::audit::Translation;
 
 const RECORDED: &str = include_str!("two_routers.txt");
 

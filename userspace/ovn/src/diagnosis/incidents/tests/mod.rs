@@ -21,18 +21,25 @@ mod verdicts;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::*;
 use crate::{
     base::time::{Millis, Now},
+    diagnosis::evidence::{
+        ArpResponder, Attempts, BindingTable, Bindings, BlindSpot, Destination, Destinations,
+        FdbHistory, FdbSnapshot, HostInterfaces, IpTraffic, NeighborTable, OwnAddresses,
+        RequestCounts, RequestTable, SenderCounts, VlanAddress,
+    },
     fixtures::{Network, Node},
-    ids::Mac,
     mirroring::{
         mirror::{BindingRow, GroupMembers, Mirror, Recipients, Settings},
         statics::{BridgeBindings, Strategy},
     },
     model::{
-        gateway::{Gateway, NextHops},
+        gateway::Gateway,
         nodes::Inventory,
+        routes::NextHops,
         topology::{BridgeGroup, OnLink},
     },
     neighbours::{Path, Traffic},
@@ -234,7 +241,12 @@ impl Segment {
     }
 
     /// Adds a MAC binding to the first `routers` routers. Returns the rows' UUIDs.
-    fn add_bindings(&mut self, address: &str, mac: Mac, routers: usize) -> Vec<crate::ovsdb::Uuid> {
+    fn add_bindings(
+        &mut self,
+        address: &str,
+        mac: Mac,
+        routers: usize,
+    ) -> Vec<neighsteer_ovsdb::value::Uuid> {
         // Derive the UUIDs from the address, so that a later call replaces the same rows.
         let hash = address.bytes().fold(900, |sum: u128, byte| {
             sum.wrapping_mul(31) + u128::from(byte)

@@ -1,7 +1,7 @@
 //! Replays traffic captured on healthy OVN-Kubernetes nodes and checks that it does not raise any
 //! incidents.
 
-use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
+use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, neighbour::MessageRole};
 
 use super::*;
 use crate::fixtures::Recorded;

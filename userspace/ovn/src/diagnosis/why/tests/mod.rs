@@ -5,10 +5,11 @@ mod routes;
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::*;
 use crate::{
     fixtures::Recorded,
-    ids::Mac,
     model::gateway::{FrameKind, Gateway, ReceivedFrame},
 };
 

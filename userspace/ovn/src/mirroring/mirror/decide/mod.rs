@@ -6,12 +6,14 @@ mod tests;
 
 use std::net::IpAddr;
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     binding_row::{SourceBinding, StoredRow, is_other_datapath},
     members::{GroupMembers, Member, Recipients},
     reasons::Skip,
 };
-use crate::{base::time::Now, ovsdb::Uuid};
+use crate::base::time::Now;
 
 /// Timestamps more than this far ahead of the node's clock are treated as invalid.
 const MAX_AHEAD_MS: i64 = 2 * 3_600_000;

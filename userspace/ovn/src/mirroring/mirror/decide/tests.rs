@@ -1,8 +1,10 @@
 //! Table-driven tests for `decide`, covering the combinations of source row, follower row and age
 //! thresholds.
 
+use neighsteer_common::ids::Mac;
+
 use super::*;
-use crate::{base::time::Millis, ids::Mac};
+use crate::base::time::Millis;
 
 const MAX_AGE_MS: u64 = 300_000;
 const NOW: i64 = 1_700_000_000_000;

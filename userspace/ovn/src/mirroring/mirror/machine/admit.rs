@@ -3,10 +3,11 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::Mirror;
 use crate::{
     base::time::Now,
-    ids::Mac,
     mirroring::mirror::{
         flaps::{FlappingNeighbour, NextHopMoved},
         queue::Cause,

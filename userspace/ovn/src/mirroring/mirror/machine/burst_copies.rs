@@ -6,10 +6,11 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::{Mac, OfPort};
+
 use super::Mirror;
 use crate::{
     base::time::{Millis, Now},
-    ids::{Mac, OfPort},
     mirroring::mirror::{
         queue::Cause,
         row_key::{Key, Slot, keys_for},

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::Mirror;
 use crate::{
     base::time::Now,
-    ids::Mac,
     mirroring::mirror::{RouterRows, Table, members::Recipients, reasons::Skip, row_key::Slot},
     model::gateway::known_macs::Bindings,
 };

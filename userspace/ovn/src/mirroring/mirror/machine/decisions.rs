@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeSet, mem, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
+
 use super::Mirror;
 use crate::{
     base::time::{Millis, Now},
-    ids::Mac,
     mirroring::mirror::{
         binding_row::SourceBinding,
         members::Member,

@@ -3,10 +3,12 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::Mirror;
 use crate::{
     base::time::{Millis, Now},
-    ids::Mac,
     mirroring::mirror::{
         binding_row::SourceBinding,
         decide::{AgeThresholds, Need, decide},
@@ -14,7 +16,6 @@ use crate::{
         reasons::{Reason, Skip},
         row_key::Key,
     },
-    ovsdb::Uuid,
 };
 
 /// A snapshot that follower rows are compared against: the source's binding for one neighbour, its

@@ -3,8 +3,10 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::Mirror;
-use crate::{base::time::Now, ids::Mac, mirroring::mirror::row_key::Key, neighbours::Decision};
+use crate::{base::time::Now, mirroring::mirror::row_key::Key, neighbours::Decision};
 
 /// If the router's row is older than this, its ARP request or NS is treated as OVN probing a known
 /// neighbour.

@@ -6,11 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::Mirror;
 use crate::{
     base::time::Now,
     mirroring::mirror::{BindingRow, GroupMembers, Settings, Table},
-    ovsdb::Uuid,
 };
 
 /// The members of each bridge's group, by bridge name.

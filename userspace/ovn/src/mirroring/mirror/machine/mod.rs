@@ -21,13 +21,14 @@ mod row_events;
 mod undecided;
 mod used_copies;
 
-pub use mirror_set::MirrorSet;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
 };
+
+pub use mirror_set::MirrorSet;
+use neighsteer_common::ids::Mac;
 
 use self::burst_copies::BurstCopy;
 use super::{
@@ -51,7 +52,6 @@ use crate::{
         time::{Millis, Now},
         timers::TimerQueue,
     },
-    ids::Mac,
     mirroring::writer::Writer,
     neighbours::{Decision, Event},
 };

@@ -9,6 +9,8 @@
 
 use std::net::IpAddr;
 
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{Mirror, PendingCopies};
 use crate::{
     base::time::Now,
@@ -23,7 +25,6 @@ use crate::{
         writer,
     },
     neighbours::Event,
-    ovsdb::Uuid,
 };
 
 /// Maximum number of neighbours buffered for [`Mirror::take_resolved`].

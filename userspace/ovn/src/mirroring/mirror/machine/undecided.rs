@@ -7,13 +7,12 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+
 use super::Mirror;
-use crate::{
-    ids::Mac,
-    mirroring::mirror::{
-        queue::Cause,
-        row_key::{Key, Slot},
-    },
+use crate::mirroring::mirror::{
+    queue::Cause,
+    row_key::{Key, Slot},
 };
 
 impl Mirror {

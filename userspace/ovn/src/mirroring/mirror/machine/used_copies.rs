@@ -9,10 +9,11 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+
 use super::{Mirror, evaluate::NeighbourView};
 use crate::{
     base::time::Now,
-    ids::Mac,
     mirroring::mirror::{
         decide::is_expired,
         queue::Cause,

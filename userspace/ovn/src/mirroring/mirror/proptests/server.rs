@@ -6,13 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    ids::Mac,
-    mirroring::{
-        mirror::{Batch, BindingRow, RowWrite},
-        writer::{BatchId, Failure, FailureKind},
-    },
-    ovsdb::Uuid,
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
+use crate::mirroring::{
+    mirror::{Batch, BindingRow, RowWrite},
+    writer::{BatchId, Failure, FailureKind},
 };
 
 /// A message from the server. Row changes are sent before the transaction's outcome.

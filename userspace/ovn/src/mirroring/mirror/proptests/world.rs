@@ -6,13 +6,15 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{
     ROUTER_COUNT,
     server::{Notification, Server},
 };
 use crate::{
     base::time::{Millis, Now},
-    ids::Mac,
     mirroring::{
         mirror::{
             BindingRow, GroupMembers, Member, Mirror, MirrorTo, Mode, RowOperation, RowWrite,
@@ -22,7 +24,6 @@ use crate::{
     },
     model::topology::{AgeThreshold, OnLink},
     neighbours::{Decision, View},
-    ovsdb::Uuid,
 };
 
 /// Every router's age threshold.

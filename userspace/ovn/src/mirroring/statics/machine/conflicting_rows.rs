@@ -2,14 +2,13 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::StaticBindings;
-use crate::{
-    ids::Mac,
-    mirroring::statics::{
-        Owner, Treatment, WantedBinding, known_ports::Port, static_row::removal_command,
-        static_settings::Mode,
-    },
-    ovsdb::Uuid,
+use crate::mirroring::statics::{
+    Owner, Treatment, WantedBinding, known_ports::Port, static_row::removal_command,
+    static_settings::Mode,
 };
 
 /// A foreign row that maps a node's address to the wrong MAC on a follower.

@@ -7,10 +7,12 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::{BatchingWindow, StaticBindings};
 use crate::{
     base::time::Millis,
-    ids::Mac,
     mirroring::{
         statics::{
             Owner, StaticRow, Target, Treatment, WantedBindings,
@@ -21,7 +23,6 @@ use crate::{
         },
         writer::Origin,
     },
-    ovsdb::Uuid,
 };
 
 /// Maximum number of rows in backoff because another client keeps changing them. Any further rows

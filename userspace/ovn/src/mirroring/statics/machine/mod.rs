@@ -12,6 +12,9 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 pub use self::conflicting_rows::ConflictingRow;
 use super::{
     Owner, Reason, RowWrite, Treatment,
@@ -24,9 +27,7 @@ use super::{
 };
 use crate::{
     base::{time::Millis, timers::TimerQueue},
-    ids::Mac,
     mirroring::writer::{Backoffs, Table, Urgency, Writer},
-    ovsdb::Uuid,
 };
 
 /// The batching window, defined by the times of the first and last pending change.

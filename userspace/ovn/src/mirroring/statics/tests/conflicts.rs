@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+
 use super::{Harness, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as NodeFixture},
-    ids::Mac,
     mirroring::statics::{
         BridgeBindings, OwnNode, Settings, Strategy, WantedBinding, WantedBindings, Warning,
         targets, wanted as wanted_bindings,

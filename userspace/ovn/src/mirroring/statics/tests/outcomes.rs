@@ -1,13 +1,12 @@
 //! Tests refused transactions, lost connections and changes by other clients.
 
+use neighsteer_ovsdb::value::{Atom, Datum, Row};
+
 use super::{Harness, MAC_A, MAC_B, binding, target, uuid, wanted_bindings};
-use crate::{
-    mirroring::{
-        mirror::RowSkip,
-        statics::{COLUMNS, Mode, Owner, RowWrite, Settings, StaticRow, Treatment},
-        writer::FailureKind,
-    },
-    ovsdb::{Atom, Datum, Row},
+use crate::mirroring::{
+    mirror::RowSkip,
+    statics::{COLUMNS, Mode, Owner, RowWrite, Settings, StaticRow, Treatment},
+    writer::FailureKind,
 };
 
 const NODE_IP: &str = "172.18.0.4";

@@ -6,13 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    ids::Mac,
-    mirroring::{
-        statics::{Batch, Owner, RowWrite, StaticRow},
-        writer::{BatchId, Failure, FailureKind},
-    },
-    ovsdb::Uuid,
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
+use crate::mirroring::{
+    statics::{Batch, Owner, RowWrite, StaticRow},
+    writer::{BatchId, Failure, FailureKind},
 };
 
 /// A message from the server. Messages are queued in the order the events occurred.

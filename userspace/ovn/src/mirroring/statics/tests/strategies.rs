@@ -4,7 +4,7 @@ use super::{MAC_A, binding, target, wanted_bindings};
 use crate::{
     fixtures as rows,
     mirroring::statics::{Treatment, WantedBinding, northd_version, rows_wanted},
-    model::rows::{Rows, Table},
+    model::rows::{Rows, monitored::Table},
 };
 
 #[test]

@@ -9,7 +9,7 @@ use crate::{
     fixtures::{self, Network, Node},
     mirroring::statics::{Treatment, targets},
     model::{
-        rows::{DatapathBinding, Rows, Table},
+        rows::{DatapathBinding, Rows, monitored::Table},
         topology::{Incumbents, build, local_routers},
     },
 };

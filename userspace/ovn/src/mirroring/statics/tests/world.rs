@@ -3,15 +3,16 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::server::{Notification, Server};
 use crate::{
     base::time::Millis,
-    ids::Mac,
     mirroring::statics::{
         Batch, BridgeBindings, Mode, RowOperation, Settings, StaticBindings, Target, Treatment,
         WantedBinding, WantedBindings, recompute,
     },
-    ovsdb::Uuid,
 };
 
 pub(crate) const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);

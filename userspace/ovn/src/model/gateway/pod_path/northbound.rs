@@ -1,16 +1,22 @@
 //! Loads the northbound rows needed to compute a pod's path. Pods, Services and address sets change
 //! often, so commands take a one-off snapshot rather than having the agent monitor them.
 
-use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
-use crate::{
-    model::{
-        constants::NETWORK_KEY,
-        prefix::Prefix,
-        routes::{self, Routes},
-        rows::{StringMap, Table},
-    },
-    ovsdb::{MonitorRequest, Row, TableRequest, Uuid},
+use neighsteer_ovsdb::{
+    value::{Row, Uuid},
+    wire::monitor::{MonitorRequest, TableRequest},
+};
+
+use crate::model::{
+    constants::NETWORK_KEY,
+    prefix::Prefix,
+    routes::{self, Routes},
+    rows::{StringMap, monitored::Table},
 };
 
 const SWITCH_PORT: &str = Table::LogicalSwitchPort.name();

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::{
     fixtures::{BRIDGE_MAC, Network, Node, text, texts},
     model::{
-        rows::Table,
+        rows::monitored::Table,
         topology::{BridgeGroup, Incumbents as PreviousSources, Topology, build},
     },
 };

@@ -1,17 +1,18 @@
 //! Tests the choice of the host's port from a bridge's flows and static FDB entries.
 
+use neighsteer_common::ids::OfPort;
+use neighsteer_openflow::{ids::Port, parse::parse_dump, unixctl::parse_fdb};
+
 use crate::{
     fixtures::{Network, Node, number, text},
-    ids::OfPort,
     model::{
         representor::{Representors, SwitchPort},
-        rows::Table,
+        rows::monitored::Table,
         topology::{
             BridgeGroup, Dpu, HostAnswers, HostEvidence, HostQuery, Incumbents, build_with_answers,
             host_ports_in_flows,
         },
     },
-    openflow::{Port, parse_dump, unixctl::parse_fdb},
 };
 
 const ONLY_OBSERVES: bool = false;

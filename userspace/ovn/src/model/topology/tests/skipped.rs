@@ -1,9 +1,10 @@
 //! Tests that unusable routers, ports and bridges are skipped with the right reason.
 
+use neighsteer_ovsdb::value::Datum;
+
 use crate::{
     fixtures::{Network, Node, map, number, text},
-    model::{rows::Table, topology::Topology},
-    ovsdb::Datum,
+    model::{rows::monitored::Table, topology::Topology},
 };
 
 const NO_EXTRA_PORTS: &[(&str, &str)] = &[];

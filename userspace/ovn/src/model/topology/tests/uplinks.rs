@@ -1,13 +1,14 @@
 //! Tests bond, patch port and DPDK uplinks, including which interfaces are monitored with eBPF.
 
+use neighsteer_ovsdb::value::Datum;
+
 use crate::{
     fixtures::{Network, Node, map, number, text},
     model::{
         representor::{PortName, SwitchPort},
-        rows::Table,
+        rows::monitored::Table,
         topology::{BridgeGroup, Dpu, Incumbents, UplinkPath, build_on_dpu},
     },
-    ovsdb::Datum,
 };
 
 const MEMBERS: [&str; 2] = ["eth0", "eth1"];

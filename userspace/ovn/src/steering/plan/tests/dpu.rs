@@ -2,14 +2,17 @@
 
 use std::net::IpAddr;
 
+use neighsteer_openflow::ids::Port;
+
 use super::{golden::render, *};
 use crate::{
     fixtures::number,
     model::{
         representor::{PortName, Representors, SwitchPort},
-        topology::{Dpu, HostEndpoint, Incumbents, SkipReason, Topology, build_on_dpu},
+        topology::{
+            Dpu, Incumbents, SkipReason, Topology, build_on_dpu, host_endpoint::HostEndpoint,
+        },
     },
-    openflow::Port,
 };
 
 const REPRESENTOR_PORT: i64 = 11;

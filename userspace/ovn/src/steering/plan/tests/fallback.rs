@@ -4,8 +4,9 @@
 //! While the agent runs, higher-priority overrides mask the fallbacks. The overrides are deleted
 //! with the lease, a flow that expires when the agent stops renewing it.
 
+use neighsteer_openflow::{extra_action::ExtraAction, parse::parse_dump};
+
 use super::*;
-use crate::openflow::{ExtraAction, parse_dump};
 
 const FALLBACK_PRIORITY: u16 = 1;
 const OVERRIDE_PRIORITY: u16 = 2;

@@ -9,12 +9,10 @@ mod services;
 mod strings;
 
 use clap::ValueEnum as _;
+use neighsteer_openflow::{description::PortDescription, ids::Port, unixctl::FdbEntry};
 
 use super::*;
-use crate::{
-    fixtures::{Network, Node},
-    openflow::{Port, PortDescription, unixctl::FdbEntry},
-};
+use crate::fixtures::{Network, Node};
 
 const LOCALNET_PORT: i64 = 7;
 
@@ -70,7 +68,7 @@ fn steering_requires_network_segmentation() {
 /// Returns `flows` as they would be read back from a bridge.
 fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
     let text: String = flows.iter().map(|flow| format!("{flow}\n")).collect();
-    crate::openflow::parse_dump(&text).unwrap()
+    neighsteer_openflow::parse::parse_dump(&text).unwrap()
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn disabling_gate_deletes_only_our_flows() {
     let mut on_bridge = installed(&gate_on.flows);
     let foreign =
         "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=NORMAL";
-    on_bridge.extend(crate::openflow::parse_dump(foreign).unwrap());
+    on_bridge.extend(neighsteer_openflow::parse::parse_dump(foreign).unwrap());
     let gate_off = plan(&plain_group(), Gates::default(), Install::Overlay);
     let changes = diff(&gate_off.flows, &on_bridge);
     let own_flow_count = 23;
@@ -214,7 +212,7 @@ fn install_mode_parses_from_exact_name() {
 
 /// Parses flows, one per line, as `ovs-ofctl dump-flows` prints them.
 fn parse_flow_lines(lines: &[&str]) -> Vec<InstalledFlow> {
-    crate::openflow::parse_dump(&lines.join("\n")).unwrap()
+    neighsteer_openflow::parse::parse_dump(&lines.join("\n")).unwrap()
 }
 
 #[test]

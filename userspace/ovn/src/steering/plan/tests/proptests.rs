@@ -2,17 +2,19 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
+use neighsteer_openflow::{
+    flow::{Action, FlowKey},
+    ids::Port,
+    lease::Lease,
+};
 use proptest::{
     collection::{btree_set, vec},
     prelude::*,
 };
 
 use super::*;
-use crate::{
-    ids::Mac,
-    model::topology::{AgeThreshold, GatewayRouter, HostEndpoint},
-    openflow::{Action, FlowKey, Lease, Port},
-};
+use crate::model::topology::{AgeThreshold, GatewayRouter, host_endpoint::HostEndpoint};
 
 /// The maximum numbers of followers and secondary ports in a generated group.
 const MAX_FOLLOWERS: usize = 6;

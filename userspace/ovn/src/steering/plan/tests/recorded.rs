@@ -58,7 +58,7 @@ fn upgrade_only_deletes_per_follower_flows() {
         let group = &node.topology().groups[0];
         let plan = plan(group, steering_on(), Install::Overlay);
         let mut installed = node.observed(&plan).flows;
-        let old_agent_flows = crate::openflow::parse_dump(old_agent_flows).unwrap();
+        let old_agent_flows = neighsteer_openflow::parse::parse_dump(old_agent_flows).unwrap();
         installed.extend(old_agent_flows);
         let changes = diff(&plan.flows, &installed);
         assert_eq!(changes.foreign, []);

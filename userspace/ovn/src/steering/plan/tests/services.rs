@@ -5,8 +5,10 @@
 
 use std::net::Ipv4Addr;
 
+use neighsteer_openflow::parse::parse_dump;
+
 use super::*;
-use crate::{fixtures::Recorded, openflow::parse_dump};
+use crate::fixtures::Recorded;
 
 /// An ARP bypass flow for a service on the default network (port 2). The bridge also has two
 /// followers and a localnet port.

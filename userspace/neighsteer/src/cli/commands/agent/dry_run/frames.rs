@@ -1,10 +1,9 @@
 //! Describes the frames that healing would send on a bridge.
 
+use neighsteer_ovn::model::topology::{BridgeGroup, Topology};
+
 use super::to_strings;
-use crate::{
-    agent::{Config, ebpf::no_evidence::why_no_evidence},
-    topology::{BridgeGroup, Topology},
-};
+use crate::agent::{config::Config, ebpf::no_evidence::why_no_evidence};
 
 /// Returns a line for each kind of frame. `is_steered` says whether this agent would steer `group`.
 pub(super) fn plan(

@@ -12,15 +12,31 @@ mod shared_lookup;
 use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc};
 
 use neighsteer_contract::dry_run as contract;
+use neighsteer_openflow::{
+    flow::{Action, Flow},
+    switch::Switch,
+};
+use neighsteer_ovn::{
+    base::time::Now,
+    mirroring::{
+        mirror::{
+            BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status,
+        },
+        statics::northd_version,
+    },
+    model::topology::Skipped,
+};
 use serde::Serialize;
 
 pub(super) use self::rows::Detail;
 use self::{nodes::PlannedNodes, rows::RowChanges};
 use crate::{
     agent::{
-        self, Config, NodeMode,
+        self,
         api::answers::mirror_mode,
         clock::Clock,
+        config::Config,
+        mode::NodeMode,
         model::Model,
         monitor::switch::integration_bridge,
         state::StateFile,
@@ -30,11 +46,6 @@ use crate::{
         client::live,
         output::{Finding, print::Output},
     },
-    mirror::{BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status},
-    openflow::{Action, Flow, Switch},
-    statics::northd_version,
-    time::Now,
-    topology::Skipped,
 };
 
 type DryRun =
@@ -69,7 +80,9 @@ pub(super) async fn dry_run(
         NodeMode::DpuHost => Report {
             changes: DryRun {
                 attach: match config.hook {
-                    Some(_) => to_strings(agent::observed_interfaces(&config.connection.host)?),
+                    Some(_) => {
+                        to_strings(agent::dpu::host_agent::interfaces(&config.connection.host)?)
+                    }
                     None => Vec::new(),
                 },
                 ..DryRun::default()
@@ -121,7 +134,7 @@ pub(super) async fn check_with_bridges(config: &Config) -> anyhow::Result<()> {
 /// databases.
 async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     if config.connection.host.mode == NodeMode::DpuHost {
-        agent::observed_interfaces(&config.connection.host)?;
+        agent::dpu::host_agent::interfaces(&config.connection.host)?;
         return Ok(None);
     }
     config.nodes.check()?;
@@ -384,7 +397,7 @@ fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<(
     ] {
         output.lines(&format!("{name}: {verb}"), changes)?;
     }
-    let lease_cookie = format!("cookie={}", crate::plan::LEASE_COOKIE);
+    let lease_cookie = format!("cookie={}", neighsteer_ovn::steering::plan::LEASE_COOKIE);
     if bridge
         .add_flows
         .iter()
@@ -413,11 +426,13 @@ fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        fixtures::everywhere as all_addresses, mirror::Member, ovsdb::Uuid, time::Millis,
-        topology::AgeThreshold,
+    use neighsteer_ovn::{
+        base::time::Millis, fixtures::everywhere as all_addresses, mirroring::mirror::Member,
+        model::topology::AgeThreshold,
     };
+    use neighsteer_ovsdb::value::Uuid;
+
+    use super::*;
 
     #[test]
     fn mirror_respects_neighbour_limit() {
@@ -442,7 +457,7 @@ mod tests {
             datapath: Uuid(uuid::Uuid::from_u128(1)),
             ip: [172, 18, 7, host].into(),
             ip_text: format!("172.18.7.{host}").into(),
-            mac: Some(crate::ids::Mac([2, 0, 0, 0, 0, host])),
+            mac: Some(neighsteer_common::ids::Mac([2, 0, 0, 0, 0, host])),
             timestamp: now.wall_ms,
         });
         let rows: Vec<BindingRow> = rows.collect();

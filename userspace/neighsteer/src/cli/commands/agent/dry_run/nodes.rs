@@ -3,22 +3,23 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use anyhow::Context as _;
-use neighsteer_contract::{TruncatedList, dry_run::NodeChanges};
+use neighsteer_contract::{dry_run::NodeChanges, lists::TruncatedList};
+use neighsteer_ovn::mirroring::statics::{
+    Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, conflicting_rows,
+    northd_version, recompute, rows_wanted, strategy, targets, wanted,
+};
 use serde::Serialize;
 
 use super::rows::RowChanges;
 use crate::{
     agent::{
-        Config, NodeMode,
         bindings::static_rows::survey::{Survey, read_ovnkube_steering_gates},
+        config::Config,
+        mode::NodeMode,
         model::Model,
         state::StateFile,
     },
     cli::{client::node_objects::read_inventory, commands::status::nodes::describe_strategy},
-    statics::{
-        Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, conflicting_rows,
-        northd_version, recompute, rows_wanted, strategy, targets, wanted,
-    },
 };
 
 /// Whether the agent would write, delete or keep the static bindings of node IPs.

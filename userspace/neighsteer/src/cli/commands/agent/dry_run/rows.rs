@@ -1,9 +1,8 @@
 //! Prints the database rows in a dry run either in full or as a count. The full list can be huge:
 //! 500 networks on 500 nodes need 250,000 static bindings.
 
+use neighsteer_contract::words::count;
 use serde::{Serialize, Serializer};
-
-use crate::words::count;
 
 /// The values of `--dry-run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

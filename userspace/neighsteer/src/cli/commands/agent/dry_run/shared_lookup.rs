@@ -4,15 +4,12 @@
 //! The *shared lookup* lets every gateway router use the source router's MAC bindings through
 //! OpenFlow, without needing rows of its own.
 
-use neighsteer_ovn::shared_lookup;
+use neighsteer_ovn::{mirroring::shared_lookup, model::topology::BridgeGroup};
 
 use super::{BridgeChanges, to_strings};
-use crate::{
-    agent::{
-        Config, bindings::shared_lookup::installed::FlowsAndMeters, format_error_chain,
-        model::Model,
-    },
-    topology::BridgeGroup,
+use crate::agent::{
+    bindings::shared_lookup::installed::FlowsAndMeters, config::Config, errors::format_error_chain,
+    model::Model,
 };
 
 /// Appends the shared lookup's flow and meter changes to `changes`, which describes the integration

@@ -8,22 +8,22 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-pub use record::Record;
-use record::{Event, Followers, Subject};
-
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     net::IpAddr,
     sync::Arc,
 };
 
-use super::report::RowCounts;
-use crate::{
-    ids::Mac,
-    mirror::{BindingRow, GroupMembers, Member, Settings, compare_rows},
-    ovsdb::Uuid,
-    time::Now,
+use neighsteer_common::ids::Mac;
+use neighsteer_ovn::{
+    base::time::Now,
+    mirroring::mirror::{BindingRow, GroupMembers, Member, Settings, compare_rows},
 };
+use neighsteer_ovsdb::value::Uuid;
+pub use record::Record;
+use record::{Event, Followers, Subject};
+
+use super::report::RowCounts;
 
 /// The source's binding for a neighbour, along with the state of its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,12 +6,10 @@
 use std::{fmt, net::IpAddr, sync::Arc};
 
 use jiff::Timestamp;
+use neighsteer_common::ids::Mac;
 use serde::Serialize;
 
-use crate::{
-    cli::commands::bindings::{report::RowCounts, table},
-    ids::Mac,
-};
+use crate::cli::commands::bindings::{report::RowCounts, table};
 
 /// What happened to a bridge or a neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -4,8 +4,12 @@
 //! In the output, a follower's row is "right" if it is up to date with the source's row, and
 //! "wrong" if it has another MAC.
 
+use neighsteer_ovn::{
+    base::time::Millis, fixtures::everywhere as all_addresses_on_link,
+    model::topology::AgeThreshold,
+};
+
 use super::*;
-use crate::{fixtures::everywhere as all_addresses_on_link, time::Millis, topology::AgeThreshold};
 
 const WALL_MS: i64 = 1_700_000_000_000;
 const MAC: &str = "02:42:ac:12:00:01";

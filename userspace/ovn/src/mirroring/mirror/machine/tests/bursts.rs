@@ -1,7 +1,8 @@
 //! Tests the copies for followers from which the resolver has withheld a reply.
 
+use neighsteer_common::ids::OfPort;
+
 use super::{super::burst_copies::WAIT_MS, *};
-use crate::ids::OfPort;
 
 const IP: &str = "10.0.0.1";
 

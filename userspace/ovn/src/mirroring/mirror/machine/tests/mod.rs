@@ -18,17 +18,18 @@ mod used_copies;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
+use neighsteer_common::ids::Mac;
+use neighsteer_ovsdb::value::Uuid;
+
 use super::*;
 use crate::{
     fixtures::everywhere,
-    ids::Mac,
     mirroring::{
         mirror::{Batch, BindingRow, GroupMembers, Member, MirrorTo, Recipients, RowWrite, Skip},
         writer::{Failure, FailureKind},
     },
     model::topology::{AgeThreshold, OnLink},
     neighbours::{Event, NeighbourTable, Stray, Update},
-    ovsdb::Uuid,
 };
 
 const START_WALL_MS: i64 = 1_700_000_000_000;
