@@ -48,7 +48,6 @@ fn ovn_layers_only_depend_on_lower_layers() {
         "mirroring",
         "resolving",
         "healing",
-        "diagnosis",
     ];
     // The top layer may use all the others, so it needs no check.
     for (index, layer) in layers[..layers.len() - 1].iter().enumerate() {

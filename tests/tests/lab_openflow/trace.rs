@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use neighsteer_common::{classify::classify, frame::Bytes, policy::Policy, verdict::Decision};
+use neighsteer_diagnosis::audit::Fields;
 use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlSession};
 use neighsteer_ovn::{
-    diagnosis::audit::Fields,
     model::topology::{
         AgeThreshold, BridgeGroup, GatewayRouter, IngressPort, host_endpoint::HostEndpoint,
     },

@@ -238,7 +238,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::{owners, renamed::rename};
+    use crate::{
+        other_versions::{interfaces_of_every_version, other_version},
+        owners,
+        renamed::rename,
+    };
 
     /// Lists the interfaces pinned under the current ABI version, ignoring directories that were
     /// moved aside.

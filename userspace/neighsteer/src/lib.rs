@@ -2,8 +2,8 @@
 //! router's MAC bindings to the others.
 //!
 //! [`agent`] contains the daemon's I/O tasks, and [`cli`] implements the commands. The I/O-free
-//! logic lives in the `neighsteer-ovn` crate. See docs/contributing/architecture.md for an
-//! overview.
+//! logic lives in the crates `neighsteer-ovn` and `neighsteer-diagnosis`. See
+//! docs/contributing/architecture.md for an overview.
 #![forbid(unsafe_code)]
 
 pub mod agent;

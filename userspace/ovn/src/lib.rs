@@ -4,20 +4,18 @@
 //! This crate is sans-I/O: it never performs I/O, reads the clock or spawns tasks. It is organised
 //! into layers, one per directory, and each may only depend on the layers listed below it:
 //!
-//! | directory | modules |
+//! | directory | purpose |
 //! | --- | --- |
-//! | `diagnosis` | [`incidents`], [`why`], [`audit`] |
 //! | `healing` | the prober, repairs, EgressIPs |
-//! | `resolving` | the resolver, [`scans`] |
-//! | `mirroring` | [`mirror`], the shared lookup, [`statics`], [`writer`] |
+//! | `resolving` | the resolver, scan limits |
+//! | `mirroring` | the mirror, the shared lookup, static bindings |
 //! | `neighbours` | the neighbour table |
-//! | `steering` | [`plan`], [`redirect`], [`stand_down`] |
-//! | `model` | [`rows`], [`topology`], [`gateway`], [`nodes`], [`representor`], [`frames`] |
-//! | `base` | [`time`], [`lenient`] |
+//! | `steering` | flows, port flags, redirects |
+//! | `model` | rows, bridges, routers, routes, nodes |
+//! | `base` | time, lenient JSON |
 #![forbid(unsafe_code)]
 
 pub mod base;
-pub mod diagnosis;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 pub mod healing;

@@ -1,6 +1,6 @@
 //! Each kind of finding, as the fields that it changes in a healthy agent's status.
 
-use neighsteer_ovn::diagnosis::incidents::Cause;
+use neighsteer_diagnosis::incidents::Cause;
 use serde_json::{Value, json};
 
 /// The files that have the texts of the agent's own faults and of its warnings.

@@ -16,7 +16,8 @@ use neighsteer_bundles::{
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
 };
 use neighsteer_contract::{manifest::Manifest, need::Need};
-use neighsteer_ovn::{diagnosis::node_checks::Meters, model::constants::SYSTEM_ID_KEY};
+use neighsteer_diagnosis::node_checks::Meters;
+use neighsteer_ovn::model::constants::SYSTEM_ID_KEY;
 use neighsteer_ovsdb::{
     snapshot::Snapshot,
     value::{Datum, Uuid},

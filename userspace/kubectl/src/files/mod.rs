@@ -24,7 +24,8 @@ use std::{
 use anyhow::ensure;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use neighsteer_bundles::{error::Error, integrity::DAMAGE_ADVICE};
-use neighsteer_ovn::{diagnosis::node_checks::Meters, model::rows::monitored::Database};
+use neighsteer_diagnosis::node_checks::Meters;
+use neighsteer_ovn::model::rows::monitored::Database;
 use neighsteer_ovsdb::file::{Contents, DatabaseFile, FileError, is_database};
 
 pub(crate) use self::node::{Node, Source};

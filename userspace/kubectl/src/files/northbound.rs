@@ -8,14 +8,12 @@ use std::{
 };
 
 use neighsteer_contract::need::Setup;
-use neighsteer_ovn::{
-    diagnosis::node_checks::Meters,
-    model::{
-        gateway::network_name,
-        prefix::Prefix,
-        rows::{Rows, monitored::Table},
-        topology::external_ports,
-    },
+use neighsteer_diagnosis::node_checks::Meters;
+use neighsteer_ovn::model::{
+    gateway::network_name,
+    prefix::Prefix,
+    rows::{Rows, monitored::Table},
+    topology::external_ports,
 };
 use neighsteer_ovsdb::{
     snapshot::Snapshot,

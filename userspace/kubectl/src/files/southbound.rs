@@ -9,7 +9,8 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_ovn::{diagnosis::node_checks::Meters, model::constants::is_external_port};
+use neighsteer_diagnosis::node_checks::Meters;
+use neighsteer_ovn::model::constants::is_external_port;
 use neighsteer_ovsdb::{
     snapshot::Snapshot,
     value::Row,

@@ -213,16 +213,16 @@ pub struct SilentEgressIp {
 /// An address that this node sends from, although it may be another host's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignSource {
-    pub(crate) address: IpAddr,
-    pub(crate) assignment: Assignment,
+    pub address: IpAddr,
+    pub assignment: Assignment,
     /// Another host that claims the address.
-    pub(crate) other_mac: Option<Mac>,
+    pub other_mac: Option<Mac>,
     /// Whether the agent announced the address before that host replied.
-    pub(crate) is_announced: bool,
+    pub is_announced: bool,
     /// Whether the evidence is enough for an incident, even if no connection is known to fail.
-    pub(crate) is_fault: bool,
+    pub is_fault: bool,
     /// The MACs to which the unanswered packets go.
-    pub(crate) peers: BTreeSet<Mac>,
+    pub peers: BTreeSet<Mac>,
 }
 
 #[cfg(test)]

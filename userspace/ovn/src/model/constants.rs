@@ -5,37 +5,37 @@
 //! names.
 
 /// How long OVN buffers a packet while waiting for a MAC binding.
-pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;
+pub const BUFFER_TIMEOUT_MS: u64 = 10_000;
 
 /// Packets per second allowed by each OVN-Kubernetes control-plane meter. The limit is shared by
 /// all routers on a node.
-pub(crate) const METER_RATE: usize = 25;
+pub const METER_RATE: usize = 25;
 
 /// Minimum interval at which ovn-controller probes a MAC binding, in sixteenths of the age
 /// threshold.
-pub(crate) const PROBE_INTERVAL_SIXTEENTHS: u8 = 3;
+pub const PROBE_INTERVAL_SIXTEENTHS: u8 = 3;
 
 /// The `Copp.meters` key for ARP requests sent by routers. OVN-Kubernetes also uses it as the
 /// prefix for the meter's name.
 pub(crate) const ARP_RESOLVE: &str = "arp-resolve";
 
 /// Name prefix for gateway routers.
-pub(crate) const GATEWAY_ROUTER_PREFIX: &str = "GR_";
+pub const GATEWAY_ROUTER_PREFIX: &str = "GR_";
 
 /// Prepended to a gateway router's name to form its external port name.
 pub(crate) const EXTERNAL_PORT_PREFIX: &str = "rtoe-";
 
 /// The `external_ids` key that identifies which network a northbound row belongs to.
-pub(crate) const NETWORK_KEY: &str = "k8s.ovn.org/network";
+pub const NETWORK_KEY: &str = "k8s.ovn.org/network";
 
 /// The `external_ids` key that links a patch port to its localnet port.
-pub(crate) const LOCALNET_PORT_KEY: &str = "ovn-localnet-port";
+pub const LOCALNET_PORT_KEY: &str = "ovn-localnet-port";
 
 /// The Open vSwitch `external_ids` key that holds the local chassis name.
 pub const SYSTEM_ID_KEY: &str = "system-id";
 
 /// The logical router option that controls MAC binding expiry.
-pub(crate) const AGE_THRESHOLD_OPTION: &str = "mac_binding_age_threshold";
+pub const AGE_THRESHOLD_OPTION: &str = "mac_binding_age_threshold";
 
 /// Default name for OVN's integration bridge. Can be overridden with `external_ids:ovn-bridge`.
 pub const DEFAULT_INTEGRATION_BRIDGE: &str = "br-int";
@@ -48,7 +48,7 @@ pub fn is_external_port(name: &str) -> bool {
 }
 
 /// Age at which `MAC_Binding` rows expire on OVN-Kubernetes gateway routers.
-pub(crate) const BINDING_AGE_MS: u64 = 300_000;
+pub const BINDING_AGE_MS: u64 = 300_000;
 
 /// The default cookie of ovnkube-node's flows.
 pub(crate) const OVNKUBE_COOKIE: neighsteer_openflow::ids::Cookie =

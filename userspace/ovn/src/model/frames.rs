@@ -24,7 +24,7 @@ const OPTION_SOURCE_MAC: u8 = 1;
 const OPTION_TARGET_MAC: u8 = 2;
 /// The length of a link-layer address option, in units of 8 bytes.
 const MAC_OPTION_LEN: u8 = 1;
-pub(crate) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The kinds of ARP and NDP messages that can be built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl NeighbourMessage {
 
     /// Creates an ARP request or NS for `ip` from this node. Returns `None` if the node lacks an
     /// address in that family.
-    pub(crate) fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
+    pub fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
         Some(Self {
             message: match ip {
                 IpAddr::V4(_) => Message::ArpRequest,

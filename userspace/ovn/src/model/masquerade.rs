@@ -13,14 +13,14 @@ use crate::model::prefix::Prefix;
 const DEFAULTS: [&str; 3] = ["169.254.0.0/17", "169.254.169.0/29", "fd69::/112"];
 
 /// The offset of the address by which the host knows the default network's router.
-pub(crate) const ROUTER_OFFSET: u8 = 1;
+pub const ROUTER_OFFSET: u8 = 1;
 /// The offset of the host's address.
-pub(crate) const HOST_OFFSET: u8 = 2;
+pub const HOST_OFFSET: u8 = 2;
 /// The offset of the dummy next hop.
-pub(crate) const DUMMY_HOP_OFFSET: u8 = 4;
+pub const DUMMY_HOP_OFFSET: u8 = 4;
 
 /// Returns the address at `offset` from a subnet's configured address.
-pub(crate) fn address_at(subnet: Prefix, offset: u8) -> Option<IpAddr> {
+pub fn address_at(subnet: Prefix, offset: u8) -> Option<IpAddr> {
     Some(match subnet.address {
         IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(offset.into())?.into()),
         IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(offset.into())?.into()),

@@ -8,21 +8,21 @@ use super::{masquerade::Masquerade, prefix::Prefix, rows::StaticRoute};
 
 /// A static route of a logical router.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Route {
+pub struct Route {
     /// The prefix to match, or `None` if we can't parse it (e.g. netmask notation).
-    pub(crate) prefix: Option<Prefix>,
-    pub(crate) is_ipv4: bool,
+    pub prefix: Option<Prefix>,
+    pub is_ipv4: bool,
     /// Whether `prefix` matches a packet's source instead of its destination.
-    pub(crate) is_by_source: bool,
+    pub is_by_source: bool,
     /// Whether the route drops matching packets.
     pub(crate) discards: bool,
     /// `None` for discard routes and for routes that resolve each destination directly.
-    pub(crate) next_hop: Option<IpAddr>,
+    pub next_hop: Option<IpAddr>,
     pub(crate) output_port: Option<Arc<str>>,
     /// The name of the routing table; empty for the main table.
-    pub(crate) table: Arc<str>,
+    pub table: Arc<str>,
     /// Set if this is the OVN-Kubernetes route for the masquerade subnet.
-    pub(crate) masquerade: Option<Prefix>,
+    pub masquerade: Option<Prefix>,
     /// The BFD session that monitors the next hop.
     pub(crate) bfd: Option<Uuid>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Route {
 impl Route {
     /// Parses a row, assuming the main routing table and no BFD. Returns `None` if the next hop is
     /// invalid, since northd ignores such routes.
-    pub(crate) fn parse(row: &StaticRoute) -> Option<Self> {
+    pub fn parse(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,
             text => {

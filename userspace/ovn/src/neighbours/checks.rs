@@ -83,7 +83,7 @@ impl NeighbourTable {
 
     /// Checks `ip` if routers send to another MAC than the announced one or the host's, even if that
     /// MAC answers.
-    pub(crate) fn compare_rows(&mut self, ip: IpAddr, view: &impl View, now: Millis) {
+    pub fn compare_rows(&mut self, ip: IpAddr, view: &impl View, now: Millis) {
         // Without evidence, any row may be in use.
         let is_in_use = |path| view.traffic(path).is_none_or(|seen| seen.is_in_use(now));
         self.check_outdated_rows(ip, is_in_use, view, now);
@@ -323,7 +323,7 @@ impl NeighbourTable {
         self.on_event(ip, Event::Check(mac, probe.trigger), view, now);
     }
 
-    pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
+    pub fn is_next_hop(&self, ip: IpAddr) -> bool {
         self.next_hops.contains(ip)
     }
 
@@ -358,7 +358,7 @@ impl NeighbourTable {
     }
 
     /// Whether a whole check of `mac` has ended without its reply.
-    pub(crate) fn has_failed(&self, ip: IpAddr, mac: Mac) -> bool {
+    pub fn has_failed(&self, ip: IpAddr, mac: Mac) -> bool {
         self.entry(ip).failed_at(mac).is_some() || self.is_replaced(ip, mac)
     }
 

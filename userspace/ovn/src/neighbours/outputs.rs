@@ -75,7 +75,7 @@ impl Decision {
     }
 
     /// The MAC to write into the source's row, if any.
-    pub(crate) const fn source_mac(self) -> Option<Mac> {
+    pub const fn source_mac(self) -> Option<Mac> {
         match self {
             Self::Pending(_) => None,
             Self::Use(mac) | Self::Keep(mac) | Self::Split { source: mac, .. } => Some(mac),
@@ -83,12 +83,12 @@ impl Decision {
     }
 
     /// Whether the source's row may hold a MAC that the followers must not use.
-    pub(crate) const fn is_pinned(self) -> bool {
+    pub const fn is_pinned(self) -> bool {
         !matches!(self, Self::Use(_))
     }
 
     /// Whether the source and the followers may have different MACs on purpose.
-    pub(crate) const fn is_disputed(self) -> bool {
+    pub const fn is_disputed(self) -> bool {
         matches!(self, Self::Pending(_) | Self::Split { .. })
     }
 }
@@ -96,12 +96,12 @@ impl Decision {
 /// An address that has left a MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    pub(crate) ip: IpAddr,
-    pub(crate) old_mac: Mac,
-    pub(crate) new_mac: Mac,
-    pub(crate) at: Millis,
+    pub ip: IpAddr,
+    pub old_mac: Mac,
+    pub new_mac: Mac,
+    pub at: Millis,
     /// When the first packet or probe went unanswered. `None` if no check has found a fault.
-    pub(crate) silent_since: Option<Millis>,
+    pub silent_since: Option<Millis>,
 }
 
 /// The priority of a probe. `NextHop` and `Interrupted` go first, `Replaced` goes last, and the
@@ -148,21 +148,21 @@ impl Rank {
 /// A series of requests for one [`Target`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    pub(crate) target: Target,
+    pub target: Target,
     pub(crate) trigger: Trigger,
-    pub(crate) class: Class,
+    pub class: Class,
     pub(crate) rank: Rank,
     /// The earliest time for the first frame.
     pub(crate) not_before: Millis,
     /// How many frames to send before giving up.
-    pub(crate) frames: u8,
+    pub frames: u8,
     /// How long to wait for a reply to each frame (RetransTimer in RFC 4861).
     pub(crate) retransmit_ms: u64,
 }
 
 impl Probe {
     /// Creates three probes that may start at once, [`FRAME_GAP_MS`] apart.
-    pub(crate) const fn new(target: Target, trigger: Trigger, class: Class, now: Millis) -> Self {
+    pub const fn new(target: Target, trigger: Trigger, class: Class, now: Millis) -> Self {
         Self {
             target,
             trigger,

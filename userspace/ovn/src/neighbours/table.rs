@@ -334,7 +334,7 @@ impl NeighbourTable {
     }
 
     /// Returns the MAC that the host must keep for `ip`: the announced one, or else its own.
-    pub(crate) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
+    pub fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
         let entry = self.entry(ip);
         let announced = entry.announcements.announced(ip, view, now);
         announced.or_else(|| entry.host_mac(ip, view, now))
@@ -368,7 +368,7 @@ impl NeighbourTable {
 
     /// Returns the state of `ip`.
     #[cfg(test)]
-    pub(crate) fn state(&self, ip: IpAddr) -> impl std::fmt::Debug + Copy + PartialEq + use<> {
+    pub fn state(&self, ip: IpAddr) -> impl std::fmt::Debug + Copy + PartialEq + use<> {
         self.entries
             .get(&ip)
             .map_or(State::Stale, |entry| entry.state)

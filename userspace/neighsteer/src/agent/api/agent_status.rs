@@ -18,12 +18,12 @@ use neighsteer_contract::{
     need::{Need, NoEvidence, Observed},
     status::Problem,
 };
+use neighsteer_diagnosis::{
+    incidents::{Incident, Incidents},
+    node_checks::Resubmits,
+};
 use neighsteer_ovn::{
     base::lenient::or_default,
-    diagnosis::{
-        incidents::{Incident, Incidents},
-        node_checks::Resubmits,
-    },
     mirroring::{mirror, shared_lookup},
     model::topology::{BridgeGroup, Skipped},
     resolving::scans::Routers,
@@ -462,7 +462,7 @@ impl GroupStatus {
 
 #[cfg(test)]
 mod tests {
-    use neighsteer_ovn::diagnosis::incidents::Cause;
+    use neighsteer_diagnosis::incidents::Cause;
     use serde_json::{Value, json};
 
     use super::*;

@@ -4,14 +4,12 @@
 use std::{fmt::Display, sync::Arc};
 
 use neighsteer_contract::{audit, lists::TruncatedList, neighbors, status, why};
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::BridgeAudit,
-        incidents::{ListedNeighbour, Role},
-        why::{Check, Outcome},
-    },
-    mirroring::mirror::ModeStatus,
+use neighsteer_diagnosis::{
+    audit::BridgeAudit,
+    incidents::{ListedNeighbour, Role},
+    why::{Check, Outcome},
 };
+use neighsteer_ovn::mirroring::mirror::ModeStatus;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -143,7 +141,7 @@ fn variant_name(variant: impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use neighsteer_ovn::diagnosis::why::Part;
+    use neighsteer_diagnosis::why::Part;
     use serde::Deserialize as _;
     use serde_json::{json, to_value};
 

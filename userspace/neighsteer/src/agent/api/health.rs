@@ -1,7 +1,7 @@
 //! Judges the node once, for `status`, `doctor`, `top`, the page and the plugin.
 
 use neighsteer_contract::health::{Health, Item, Kind, TO_DO};
-use neighsteer_ovn::diagnosis::incidents::{Cause, Incident};
+use neighsteer_diagnosis::incidents::{Cause, Incident};
 use serde_json::Value;
 
 use super::{

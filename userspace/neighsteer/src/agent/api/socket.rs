@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_ovn::diagnosis::incidents::Incident;
+use neighsteer_diagnosis::incidents::Incident;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{

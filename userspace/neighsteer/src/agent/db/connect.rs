@@ -481,7 +481,7 @@ fn external_ids(changes: &[Change]) -> Option<StringMap> {
 
 #[cfg(test)]
 mod tests {
-    use neighsteer_ovsdb::value::{Atom, Datum, Row};
+    use neighsteer_ovsdb::value::{Atom, Datum, Row, Uuid};
 
     use super::*;
 

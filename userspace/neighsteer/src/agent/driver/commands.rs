@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use neighsteer_ovn::{diagnosis::node_checks::Fault, mirroring::statics::northd_version};
+use neighsteer_diagnosis::node_checks::Fault;
+use neighsteer_ovn::mirroring::statics::northd_version;
 
 use super::Driver;
 use crate::agent::{

@@ -1,7 +1,8 @@
 //! Runs the neighbour monitor from the event loop and forwards its results to Kubernetes and the
 //! neighbour tables.
 
-use neighsteer_ovn::{diagnosis::incidents::AgentMode, steering::stand_down::Steerer};
+use neighsteer_diagnosis::incidents::AgentMode;
+use neighsteer_ovn::steering::stand_down::Steerer;
 
 use super::Driver;
 use crate::agent::{

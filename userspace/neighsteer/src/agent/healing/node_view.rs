@@ -8,9 +8,9 @@ use std::{
 };
 
 use neighsteer_common::ids::{Mac, OfPort};
+use neighsteer_diagnosis::evidence::Bindings;
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::evidence::Bindings,
     healing::{Assignment, Node, Peers},
     mirroring::mirror::Mirror,
     model::{routes::Routing, topology::BridgeGroup},

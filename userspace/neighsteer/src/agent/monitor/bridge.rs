@@ -8,16 +8,16 @@ use std::{
 };
 
 use neighsteer_common::{abi::Direction, ids::Mac};
+use neighsteer_diagnosis::{
+    evidence::{
+        Attempts, Bindings, BlindSpot, Destinations, FdbHistory, HostTraffic, NeighborTable,
+        OwnAddresses, RequestTable, SenderCounts, UplinkCounts,
+    },
+    incidents::{AgentMode, BindingGrowth, Carrier},
+    node_checks::Urgency,
+};
 use neighsteer_ovn::{
     base::time::{Millis, Now},
-    diagnosis::{
-        evidence::{
-            Attempts, Bindings, BlindSpot, Destinations, FdbHistory, HostTraffic, NeighborTable,
-            OwnAddresses, RequestTable, SenderCounts, UplinkCounts,
-        },
-        incidents::{AgentMode, BindingGrowth, Carrier},
-        node_checks::Urgency,
-    },
     model::{
         gateway::Gateway, nodes::Inventory, routes::NextHops, rows::Rows, topology::BridgeGroup,
     },

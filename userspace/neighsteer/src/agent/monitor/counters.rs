@@ -15,15 +15,11 @@ use neighsteer_datapath::{
     netlink,
     read::{self, Checks, Counter, Sender},
 };
-use neighsteer_ovn::{
-    base::time::Millis,
-    diagnosis::{
-        evidence::{
-            Attempts, Destination, HostInterfaces, RequestCounts, SenderCounts, VlanAddress,
-        },
-        incidents::{KernelTableUse, LinkState},
-    },
+use neighsteer_diagnosis::{
+    evidence::{Attempts, Destination, HostInterfaces, RequestCounts, SenderCounts, VlanAddress},
+    incidents::{KernelTableUse, LinkState},
 };
+use neighsteer_ovn::base::time::Millis;
 
 use super::{host_interfaces::Host, kernel};
 

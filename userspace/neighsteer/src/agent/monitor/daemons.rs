@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_diagnosis::node_checks::{Daemon, DaemonState};
 use neighsteer_openflow::unixctl::{UnixCtl, UnixCtlError, UnixCtlSession};
-use neighsteer_ovn::diagnosis::node_checks::{Daemon, DaemonState};
 use neighsteer_ovsdb::remote::Remote;
 use tokio::task::JoinSet;
 

@@ -1,6 +1,6 @@
 //! Builds the neighbour list returned by the agent's API.
 
-use neighsteer_ovn::diagnosis::{
+use neighsteer_diagnosis::{
     evidence::{Bindings, IpTraffic},
     incidents::{ListedNeighbour, Record},
 };

@@ -7,13 +7,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_datapath::hook::Hook;
+use neighsteer_diagnosis::{
+    evidence::{Bindings, BlindSpot, IpTraffic},
+    incidents::{Diagnosis, Finding, Incident, RowCounts},
+    node_checks::{Input, Read, Unchecked},
+};
 use neighsteer_ovn::{
     base::time::{Millis, Now},
-    diagnosis::{
-        evidence::{Bindings, BlindSpot, IpTraffic},
-        incidents::{Diagnosis, Finding, Incident, RowCounts},
-        node_checks::{Input, Read, Unchecked},
-    },
     steering::plan::ServiceScope,
 };
 

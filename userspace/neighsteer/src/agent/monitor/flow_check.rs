@@ -8,15 +8,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::Load;
-use neighsteer_openflow::{
-    flow::InstalledFlow, ids::Cookie, matching::Match, switch::Switch, unixctl::UnixCtl,
-};
-use neighsteer_ovn::diagnosis::{
+use neighsteer_diagnosis::{
     audit::FollowerNoFlood,
     node_checks::{
         Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches,
         has_manager_synced, load as bridge_load, port_faults,
     },
+};
+use neighsteer_openflow::{
+    flow::InstalledFlow, ids::Cookie, matching::Match, switch::Switch, unixctl::UnixCtl,
 };
 use tokio::task::JoinSet;
 

@@ -8,12 +8,12 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::{
+    evidence::{Bindings, VlanAddress},
+    incidents::{Cause, Finding},
+};
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::{
-        evidence::{Bindings, VlanAddress},
-        incidents::{Cause, Finding},
-    },
     healing::{ForeignSource, Repair},
     model::topology::BridgeGroup,
     neighbours::{Announcement, MISSED_ANNOUNCEMENT_MS, OtherClaim},

@@ -5,10 +5,8 @@ use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
 use neighsteer_datapath::netlink;
-use neighsteer_ovn::{
-    diagnosis::evidence::{ArpResponder, HostInterfaces, HostLinks},
-    model::prefix::Prefix,
-};
+use neighsteer_diagnosis::evidence::{ArpResponder, HostInterfaces, HostLinks};
+use neighsteer_ovn::model::prefix::Prefix;
 use nix::{
     ifaddrs::getifaddrs,
     net::if_::{InterfaceFlags, if_nametoindex},

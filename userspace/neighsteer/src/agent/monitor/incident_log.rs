@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use neighsteer_ovn::{
-    base::time::Millis,
-    diagnosis::incidents::{Cause, Incident},
-};
+use neighsteer_diagnosis::incidents::{Cause, Incident};
+use neighsteer_ovn::base::time::Millis;
 use neighsteer_sources::kubernetes::NodeEvent;
 
 use crate::one_line::on_one_line;

@@ -3,13 +3,11 @@
 use std::{collections::BTreeMap, fs, net::IpAddr};
 
 use neighsteer_datapath::netlink::{neighbour_tables, neighbours};
-use neighsteer_ovn::{
-    diagnosis::{
-        evidence::HostLinks,
-        incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
-    },
-    model::topology::BridgeGroup,
+use neighsteer_diagnosis::{
+    evidence::HostLinks,
+    incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
 };
+use neighsteer_ovn::model::topology::BridgeGroup;
 use nix::{net::if_::if_indextoname, sys::socket::AddressFamily};
 
 use super::host_interfaces::Host;

@@ -30,16 +30,14 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use neighsteer_datapath::{hook::Hook, read};
+use neighsteer_diagnosis::{
+    audit::PortNames,
+    evidence::{Bindings, VlanAddress},
+    incidents::{AgentMode, Evidence, Incident, Incidents, Inspection, MeterHistory, Unrepaired},
+    node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
+};
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::{
-        audit::PortNames,
-        evidence::{Bindings, VlanAddress},
-        incidents::{
-            AgentMode, Evidence, Incident, Incidents, Inspection, MeterHistory, Unrepaired,
-        },
-        node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
-    },
     model::{
         routes::Routing,
         rows::Rows,

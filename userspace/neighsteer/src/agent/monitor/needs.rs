@@ -8,12 +8,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::need::{Load, Meter, Need, NoEvidence, Observed, Setup};
 use neighsteer_datapath::hook::Hook;
+use neighsteer_diagnosis::{
+    incidents::{Finding, MeterHistory},
+    node_checks::Meters,
+};
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::{
-        incidents::{Finding, MeterHistory},
-        node_checks::Meters,
-    },
     model::topology::{BridgeGroup, Topology},
 };
 use tokio::task::JoinSet;

@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_diagnosis::{
+    incidents::Cause,
+    node_checks::{
+        Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
+        Resubmits, Subject as CheckedBridge, Traces, Unchecked, Urgency,
+    },
+};
 use neighsteer_openflow::switch::Switch;
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::{
-        incidents::Cause,
-        node_checks::{
-            Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
-            Resubmits, Subject as CheckedBridge, Traces, Unchecked, Urgency,
-        },
-    },
     model::{
         rows::Rows,
         topology::{BridgeGroup, Topology},

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::{base::time::Millis, diagnosis::node_checks::Input};
+use neighsteer_diagnosis::node_checks::Input;
+use neighsteer_ovn::base::time::Millis;
 
 use super::NeighbourMonitor;
 use crate::agent::monitor::switch::SwitchStats;

@@ -3,10 +3,10 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use neighsteer_diagnosis::node_checks::Read;
 use neighsteer_openflow::meter_reader::MeterReader;
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::node_checks::Read,
     model::{rows::Rows, topology::BridgeGroup},
 };
 use tokio::{

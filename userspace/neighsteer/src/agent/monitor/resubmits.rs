@@ -11,19 +11,17 @@ use std::{
 };
 
 use anyhow::Context as _;
+use neighsteer_diagnosis::{
+    audit::{
+        DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
+        deliveries, probes, unrequested as unrequested_deliveries,
+    },
+    node_checks::{Cost, FollowerReply, Subject, Traces, node_request_cost, node_requests},
+};
 use neighsteer_openflow::{
     flow::InstalledFlow, ids::Port, switch::Switch, unixctl::UnixCtlSession,
 };
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::{
-            DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind,
-            Translation, deliveries, probes, unrequested as unrequested_deliveries,
-        },
-        node_checks::{Cost, FollowerReply, Subject, Traces, node_request_cost, node_requests},
-    },
-    model::{rows::Rows, topology::BridgeGroup},
-};
+use neighsteer_ovn::model::{rows::Rows, topology::BridgeGroup};
 
 /// A source of `ofproto/trace` output: ovs-vswitchd, or a recording in a bundle.
 pub(crate) trait TraceSource {

@@ -1,6 +1,7 @@
 //! Exports the monitor's incident, resubmit and frame counts as metrics.
 
-use neighsteer_ovn::{diagnosis::incidents::Cause, model::gateway::Role};
+use neighsteer_diagnosis::incidents::Cause;
+use neighsteer_ovn::model::gateway::Role;
 
 use super::{NeighbourMonitor, bridge::Bridge};
 use crate::agent::api::{

@@ -7,8 +7,9 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_diagnosis::node_checks::Cost;
 use neighsteer_openflow::switch::Switch;
-use neighsteer_ovn::{diagnosis::node_checks::Cost, steering::plan::ServiceScope};
+use neighsteer_ovn::steering::plan::ServiceScope;
 
 use super::flow_check::dump;
 use crate::agent::errors::format_error_chain;

@@ -13,9 +13,9 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_diagnosis::evidence::BindingTable;
 use neighsteer_ovn::{
     base::time::Millis,
-    diagnosis::evidence::BindingTable,
     mirroring::mirror::{BindingRow, COLUMNS, TABLE},
     model::{rows::monitored::Database, topology::BridgeGroup},
 };

@@ -3,20 +3,18 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
+use neighsteer_diagnosis::{
+    audit::PortNames,
+    evidence::{FdbKey, FdbSnapshot},
+    incidents::MeterDrops,
+    node_checks::{Cost, Read},
+};
 use neighsteer_openflow::{
     meter_reader::MeterReader,
     switch::Switch,
     unixctl::{FdbEntry, UnixCtl, UnixCtlSession},
 };
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::PortNames,
-        evidence::{FdbKey, FdbSnapshot},
-        incidents::MeterDrops,
-        node_checks::{Cost, Read},
-    },
-    model::{constants::DEFAULT_INTEGRATION_BRIDGE, rows::Rows},
-};
+use neighsteer_ovn::model::{constants::DEFAULT_INTEGRATION_BRIDGE, rows::Rows};
 
 use crate::agent::{
     config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::{Context as _, anyhow, bail};
+use neighsteer_diagnosis::node_checks::Meters;
 use neighsteer_openflow::{
     description::PortDescription,
     flow::InstalledFlow,
@@ -10,7 +11,6 @@ use neighsteer_openflow::{
     unixctl::{FdbEntry, parse_fdb},
 };
 use neighsteer_ovn::{
-    diagnosis::node_checks::Meters,
     mirroring::{mirror::BindingRow, statics::StaticRow},
     model::{
         constants::SYSTEM_ID_KEY,

@@ -10,11 +10,9 @@ use std::{
 
 use anyhow::Context as _;
 use neighsteer_common::ids::OfPort;
+use neighsteer_diagnosis::evidence::HostLinks;
 use neighsteer_openflow::{description::PortDescription, flow::InstalledFlow};
-use neighsteer_ovn::{
-    diagnosis::evidence::HostLinks,
-    model::{representor::PortLookup, rows::monitored::Database},
-};
+use neighsteer_ovn::model::{representor::PortLookup, rows::monitored::Database};
 use neighsteer_ovsdb::{
     cache::Change,
     value::{Datum, Row, Uuid},

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use neighsteer_contract::lists::List;
-use neighsteer_openflow::{flow::InstalledFlow, switch::Switch};
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::FollowerNoFlood,
-        incidents::Cause,
-        node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults},
-    },
-    model::{rows::Rows, topology::BridgeGroup},
+use neighsteer_diagnosis::{
+    audit::FollowerNoFlood,
+    incidents::Cause,
+    node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults},
 };
+use neighsteer_openflow::{flow::InstalledFlow, switch::Switch};
+use neighsteer_ovn::model::{rows::Rows, topology::BridgeGroup};
 use tokio::time::sleep;
 
 use super::source::{NotTraced, Source};

@@ -7,6 +7,11 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_diagnosis::{
+    audit::{DatapathPorts, Observed, PortNames},
+    evidence::HostLinks,
+    node_checks::Meters,
+};
 use neighsteer_openflow::{
     flow::InstalledFlow,
     switch::Switch,
@@ -14,11 +19,6 @@ use neighsteer_openflow::{
 };
 use neighsteer_ovn::{
     base::time::Now,
-    diagnosis::{
-        audit::{DatapathPorts, Observed, PortNames},
-        evidence::HostLinks,
-        node_checks::Meters,
-    },
     mirroring::{
         mirror::{BindingRow, GroupMembers},
         statics::StaticRow,

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use neighsteer_ovn::diagnosis::incidents::Incident;
+use neighsteer_diagnosis::incidents::Incident;
 
 use super::datapath::format_age_ms;
 use crate::{

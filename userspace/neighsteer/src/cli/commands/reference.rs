@@ -14,7 +14,7 @@ use neighsteer_common::{
     check::Check,
     verdict::{Decision, Kind},
 };
-use neighsteer_ovn::diagnosis::incidents::Cause;
+use neighsteer_diagnosis::incidents::Cause;
 
 use crate::agent::api::metrics;
 

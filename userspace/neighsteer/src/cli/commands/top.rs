@@ -14,7 +14,7 @@ use neighsteer_contract::{
     health::{Health, Kind},
     neighbors::Claim,
 };
-use neighsteer_ovn::diagnosis::incidents::Incident;
+use neighsteer_diagnosis::incidents::Incident;
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},

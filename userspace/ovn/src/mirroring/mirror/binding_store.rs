@@ -25,7 +25,7 @@ const MAX_DELETIONS: usize = 4_096;
 /// A log of addresses whose last row was recently deleted. Without it, code that polls the table
 /// would miss short-lived rows.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Deletions {
+pub struct Deletions {
     /// Newest first.
     latest: VecDeque<IpAddr>,
     total: usize,
@@ -39,7 +39,7 @@ impl Deletions {
     }
 
     /// The addresses that were added since the last call with this cursor.
-    pub(crate) fn since(&self, cursor: &mut usize) -> impl Iterator<Item = IpAddr> + use<'_> {
+    pub fn since(&self, cursor: &mut usize) -> impl Iterator<Item = IpAddr> + use<'_> {
         // A cursor that is ahead belongs to a previous table, so every address is new to it.
         let unseen_count = self.total.wrapping_sub(*cursor);
         *cursor = self.total;
@@ -50,7 +50,7 @@ impl Deletions {
 /// `MAC_Binding` rows, indexed by neighbour and by UUID. A port normally has one row per neighbour,
 /// but can have several if they format the address differently.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Table {
+pub struct Table {
     rows: writer::Table<Slot, StoredRow>,
     /// Maps router port names to slots. Pruned by `remove_unused_ports`.
     ports: HashMap<Arc<str>, Slot>,
@@ -59,7 +59,7 @@ pub(crate) struct Table {
     raw_ips: BTreeMap<Uuid, Arc<str>>,
     /// The source's slot and datapath.
     pub(super) source: Option<(Slot, Uuid)>,
-    pub(crate) deletions: Deletions,
+    pub deletions: Deletions,
 }
 
 impl Table {
@@ -175,12 +175,12 @@ impl Table {
     }
 
     /// The distinct MACs in the rows for a neighbour.
-    pub(crate) fn macs(&self, ip: IpAddr) -> BTreeSet<Mac> {
+    pub fn macs(&self, ip: IpAddr) -> BTreeSet<Mac> {
         self.rows_for(ip).filter_map(|(_, mac)| mac).collect()
     }
 
     /// The neighbours for which any port has a row.
-    pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.rows.ips()
     }
 
@@ -206,7 +206,7 @@ impl Table {
     }
 
     /// Counts the rows on each port. This scans the whole table.
-    pub(crate) fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
+    pub fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
         let mut counts = HashMap::<Slot, usize>::new();
         for slot in self.slots() {
             *counts.entry(slot).or_default() += 1;
@@ -225,7 +225,7 @@ impl Table {
     }
 
     /// The number of rows.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.rows.len()
     }
 
@@ -241,7 +241,7 @@ impl Table {
 
     /// Inserts or replaces a row. Must not be used on a mirror's table, because it may free the
     /// slots of empty ports.
-    pub(crate) fn upsert(&mut self, row: &BindingRow) {
+    pub fn upsert(&mut self, row: &BindingRow) {
         // Pruning scans every row, so wait until at least half of the ports are unused.
         if self.ports.len() > 2 * self.len() {
             // Only a mirror has member routers whose slots must be kept.
@@ -296,7 +296,7 @@ impl Table {
     }
 
     /// Removes the row with this UUID, if the table has it.
-    pub(crate) fn remove(&mut self, uuid: Uuid) {
+    pub fn remove(&mut self, uuid: Uuid) {
         self.raw_ips.remove(&uuid);
         if let Some((_, ip)) = self.rows.remove(uuid)
             && self.rows.rows_for(ip).is_empty()

@@ -40,7 +40,7 @@ mod proptests;
 
 pub(crate) use binding_row::logical_port;
 pub use binding_row::{BindingRow, COLUMNS, RowSkip, TABLE};
-pub(crate) use binding_store::Table;
+pub use binding_store::Table;
 pub use binding_write::{Batch, RowOperation, RowWrite};
 pub use compare::compare_rows;
 pub use compare::{RowComparison, RowState, recompute};
@@ -55,4 +55,4 @@ pub use mirror_status::{ClockState, Status};
 pub use mode::{MirrorTo, Mode, ModeStatus};
 pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
-pub(crate) use router_rows::RouterRows;
+pub use router_rows::RouterRows;

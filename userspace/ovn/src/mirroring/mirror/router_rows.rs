@@ -14,7 +14,7 @@ use super::{
 /// Looks up MAC bindings by address for a set of routers. Construction iterates over all routers,
 /// so reuse it across lookups.
 #[derive(Debug)]
-pub(crate) struct RouterRows<'a> {
+pub struct RouterRows<'a> {
     table: &'a Table,
     routers: HashMap<Slot, Router<'a>>,
 }
@@ -30,7 +30,7 @@ struct Router<'a> {
 impl<'a> RouterRows<'a> {
     /// Creates a view of `table` from `(external port, datapath)` pairs. The source must come
     /// first.
-    pub(crate) fn new(
+    pub fn new(
         table: &'a Table,
         routers: impl IntoIterator<Item = (&'a Arc<str>, Option<Uuid>)>,
     ) -> Self {
@@ -71,7 +71,7 @@ impl<'a> RouterRows<'a> {
     }
 
     /// The addresses for which at least one of the routers has a binding, sorted.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.table.ips().filter(|ip| self.has_binding(*ip))
     }
 
@@ -81,7 +81,7 @@ impl<'a> RouterRows<'a> {
     }
 
     /// Returns each router's external port and its MAC for `ip`, in router order.
-    pub(crate) fn macs(&self, ip: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
+    pub fn macs(&self, ip: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
         let mut bindings: Vec<_> = self.bindings(ip).collect();
         bindings.sort_unstable_by_key(|(router, ..)| router.position);
         bindings
@@ -91,13 +91,13 @@ impl<'a> RouterRows<'a> {
     }
 
     /// The MAC and the timestamp (ms since the epoch) of each router's row for an address.
-    pub(crate) fn macs_and_timestamps(&self, ip: IpAddr) -> impl Iterator<Item = (Mac, i64)> {
+    pub fn macs_and_timestamps(&self, ip: IpAddr) -> impl Iterator<Item = (Mac, i64)> {
         self.bindings(ip)
             .map(|(_, mac, timestamp)| (mac, timestamp))
     }
 
     /// The MAC and the timestamp (ms since the epoch) of the source's row for an address.
-    pub(crate) fn source_mac_and_timestamp(&self, ip: IpAddr) -> Option<(Mac, i64)> {
+    pub fn source_mac_and_timestamp(&self, ip: IpAddr) -> Option<(Mac, i64)> {
         let (_, mac, timestamp) = self
             .bindings(ip)
             .find(|(router, ..)| router.position == 0)?;

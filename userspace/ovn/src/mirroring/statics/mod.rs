@@ -45,7 +45,7 @@ mod write_counters;
 #[cfg(test)]
 mod proptests;
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;
 
 pub use address_claims::WantedBinding;
 pub use confirm::Confirmations;

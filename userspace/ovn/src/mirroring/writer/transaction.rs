@@ -49,7 +49,7 @@ pub struct RowOperation<W, R> {
 }
 
 impl<W: RowChange, R> RowOperation<W, R> {
-    pub(crate) fn new(port: &Arc<str>, ip: IpAddr, write: W, reason: R) -> Self {
+    pub fn new(port: &Arc<str>, ip: IpAddr, write: W, reason: R) -> Self {
         Self {
             port: Arc::clone(port),
             ip,

@@ -73,12 +73,12 @@ impl Announcement {
     }
 
     /// The sender's IP address and MAC.
-    pub(crate) const fn sender(&self) -> (IpAddr, Mac) {
+    pub const fn sender(&self) -> (IpAddr, Mac) {
         (self.frame.address, self.frame.mac)
     }
 
     /// The requested address, if the frame is an NS or an ARP request that is not gratuitous.
-    pub(crate) const fn target(&self) -> Option<IpAddr> {
+    pub const fn target(&self) -> Option<IpAddr> {
         self.target
     }
 
@@ -90,7 +90,7 @@ impl Announcement {
     }
 
     /// Whether the frame is a unicast ARP reply or NA.
-    pub(crate) fn is_unicast_reply(&self) -> bool {
+    pub fn is_unicast_reply(&self) -> bool {
         self.frame.form == FrameKind::Reply && !self.frame.destination.is_multicast()
     }
 

@@ -28,13 +28,13 @@ const STANDBY_PREFIXES: [&[u8]; 4] = [
 ];
 
 /// Returns `true` for a well-known virtual MAC, whose router may send from another MAC.
-pub(crate) fn is_virtual_mac(Mac(mac): Mac) -> bool {
+pub fn is_virtual_mac(Mac(mac): Mac) -> bool {
     let mut prefixes = STANDBY_PREFIXES.iter().chain(&FORWARDER_PREFIXES);
     prefixes.any(|prefix| mac.starts_with(prefix))
 }
 
 /// Returns `true` if both MACs are virtual forwarders in the same load-balancing group.
-pub(crate) fn share_load_balancing_group(Mac(one): Mac, Mac(other): Mac) -> bool {
+pub fn share_load_balancing_group(Mac(one): Mac, Mac(other): Mac) -> bool {
     let is_virtual = FORWARDER_PREFIXES
         .iter()
         .any(|prefix| one.starts_with(prefix));

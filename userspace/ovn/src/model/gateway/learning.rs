@@ -166,7 +166,7 @@ impl Gateway {
     /// Returns `true` if routers learn from requests sent by `address`, including gratuitous ones.
     /// OVN ignores ARP requests from outside the port's subnets, such as from the gateway when the
     /// node has a /32.
-    pub(crate) fn learns_from_requests_of(&self, address: IpAddr) -> bool {
+    pub fn learns_from_requests_of(&self, address: IpAddr) -> bool {
         address.is_ipv6()
             || self
                 .on_link

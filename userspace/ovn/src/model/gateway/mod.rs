@@ -18,11 +18,10 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
 
-pub(crate) use self::pod_path::UnusedNextHop;
 pub use self::{
     learning::{FrameKind, Learning, ReceivedFrame, Rejection},
     network_names::{is_network_named, network_name, network_of_router},
-    pod_path::{Northbound, Path, Pod},
+    pod_path::{Northbound, Path, Pod, UnusedNextHop},
     role::Role,
 };
 use crate::model::{
@@ -41,13 +40,13 @@ pub struct Gateway {
     vlan: u16,
     on_link: Arc<OnLink>,
     /// Next hop classifications. Hops that only appear in `on_link` are treated as gateways.
-    pub(crate) next_hop_kinds: NextHops,
+    pub next_hop_kinds: NextHops,
     node_addresses: Vec<IpAddr>,
     nat_addresses: BTreeSet<IpAddr>,
     host_addresses: BTreeSet<IpAddr>,
     service_addresses: Arc<BTreeSet<IpAddr>>,
     /// Whether the node is in local gateway mode, where pod traffic is routed through the host.
-    pub(crate) is_local_gateway_mode: bool,
+    pub is_local_gateway_mode: bool,
 }
 
 impl Gateway {
@@ -105,7 +104,7 @@ impl Gateway {
 
     /// Returns `true` if pod traffic bypasses the router that owns external port `port`, making its
     /// MAC bindings irrelevant.
-    pub(crate) fn is_bypassed(&self, port: &str) -> bool {
+    pub fn is_bypassed(&self, port: &str) -> bool {
         // In local gateway mode, only EgressIP traffic leaves through the router.
         self.is_local_gateway_mode && self.next_hop_kinds.ports_without_egress_ip.contains(port)
     }
@@ -113,7 +112,7 @@ impl Gateway {
     /// Returns `true` if `ip` is a Service's external or load-balancer address and isn't also a
     /// next hop. Unanswered requests are expected for these, since pods in the same network reach
     /// the Service without ARP or NDP.
-    pub(crate) fn is_service(&self, ip: IpAddr) -> bool {
+    pub fn is_service(&self, ip: IpAddr) -> bool {
         self.service_addresses.contains(&ip) && self.role(ip) != Role::NextHop
     }
 

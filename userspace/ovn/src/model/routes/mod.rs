@@ -12,23 +12,23 @@ mod next_hops;
 mod route_monitor;
 mod route_rows;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use neighsteer_ovsdb::value::{Row, Uuid};
 
-pub use self::{next_hops::NextHops, route_monitor::Routing};
-pub(crate) use self::{
-    next_hops::{NextHop, Outage},
-    route_rows::{BfdSession, Policy, Router, RouterPort, Snat},
+pub(crate) use self::route_rows::{BfdSession, Policy, Router, RouterPort, Snat};
+pub use self::{
+    next_hops::{NextHop, NextHops, Outage},
+    route_monitor::Routing,
 };
 use crate::model::{rows::monitored::Table, static_route::Route};
 
 // Table names.
-pub(crate) const ROUTER: &str = Table::LogicalRouter.name();
+pub const ROUTER: &str = Table::LogicalRouter.name();
 pub(crate) const PORT: &str = Table::LogicalRouterPort.name();
-pub(crate) const ROUTE: &str = Table::StaticRoute.name();
+pub const ROUTE: &str = Table::StaticRoute.name();
 pub(crate) const POLICY: &str = "Logical_Router_Policy";
 pub(crate) const NAT: &str = "NAT";
 pub(crate) const BFD: &str = "BFD";
@@ -39,11 +39,11 @@ pub(crate) const ENCAP: &str = "Encap";
 
 /// Routers, ports, routes, policies, SNAT rules and BFD sessions, keyed by row UUID.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Routes {
-    pub(crate) routers: BTreeMap<Uuid, Router>,
-    pub(crate) ports: BTreeMap<Uuid, RouterPort>,
-    pub(crate) routes: BTreeMap<Uuid, Route>,
-    pub(crate) policies: BTreeMap<Uuid, Policy>,
+pub struct Routes {
+    pub routers: BTreeMap<Uuid, Router>,
+    pub ports: BTreeMap<Uuid, RouterPort>,
+    pub routes: BTreeMap<Uuid, Route>,
+    pub policies: BTreeMap<Uuid, Policy>,
     snat: BTreeMap<Uuid, Snat>,
     sessions: BTreeMap<Uuid, BfdSession>,
     /// Cluster node addresses, keyed by the `Address_Set` or `Encap` row they came from.
@@ -88,7 +88,7 @@ impl Routes {
         }
     }
 
-    pub(crate) fn router(&self, name: &str) -> Option<&Router> {
+    pub fn router(&self, name: &str) -> Option<&Router> {
         self.routers.values().find(|router| &*router.name == name)
     }
 
@@ -99,7 +99,7 @@ impl Routes {
         resolve_refs(&self.ports, &router.ports)
     }
 
-    pub(crate) fn routes_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Route> {
+    pub fn routes_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Route> {
         resolve_refs(&self.routes, &router.routes)
     }
 
@@ -156,14 +156,14 @@ impl Routes {
     }
 
     /// The BFD session between a router port and a next hop.
-    pub(crate) fn session(&self, port: &str, hop: IpAddr) -> Option<&BfdSession> {
+    pub fn session(&self, port: &str, hop: IpAddr) -> Option<&BfdSession> {
         self.sessions
             .values()
             .find(|session| *session.port == *port && session.peer == hop)
     }
 
     /// Iterates over the node addresses found in OVN-Kubernetes address sets and tunnel endpoints.
-    pub(crate) fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.nodes.values().flatten().copied()
     }
 }

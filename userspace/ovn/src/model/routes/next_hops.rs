@@ -15,7 +15,7 @@ use crate::{
 
 /// The role of a next hop. If several apply, the one declared last wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NextHop {
+pub enum NextHop {
     /// The BFD session is down and traffic has failed over to other next hops.
     Withdrawn,
     /// Another cluster node that only routes to its own pods, as in a BGP setup without an overlay.
@@ -30,14 +30,14 @@ pub(crate) enum NextHop {
 
 /// Routes and policies that OVN has withdrawn because BFD is down for all their next hops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outage {
+pub struct Outage {
     /// A human-readable description of the first affected route or policy.
-    pub(crate) first_rule: String,
+    pub first_rule: String,
     /// The number of affected routes and policies.
-    pub(crate) count: usize,
+    pub count: usize,
     /// External ports on the affected routers.
-    pub(crate) ports: BTreeSet<Arc<str>>,
-    pub(crate) since: Millis,
+    pub ports: BTreeSet<Arc<str>>,
+    pub since: Millis,
 }
 
 /// Next hop classifications and route outages for a bridge's external network.
@@ -48,7 +48,7 @@ pub struct NextHops {
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
     /// External ports on UDN routers that don't have any policies. Every pod with an EgressIP adds
     /// a policy, so these routers serve no EgressIP.
-    pub(crate) ports_without_egress_ip: BTreeSet<Arc<str>>,
+    pub ports_without_egress_ip: BTreeSet<Arc<str>>,
 }
 
 /// The next hops for a policy or a set of equivalent routes. A group may have just one member.
@@ -156,15 +156,15 @@ impl NextHops {
         }
     }
 
-    pub(crate) fn get(&self, ip: IpAddr) -> Option<NextHop> {
+    pub fn get(&self, ip: IpAddr) -> Option<NextHop> {
         self.hops.get(&ip).copied()
     }
 
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.hops.keys().copied()
     }
 
-    pub(crate) fn outages(&self) -> impl Iterator<Item = (&BTreeSet<IpAddr>, &Outage)> {
+    pub fn outages(&self) -> impl Iterator<Item = (&BTreeSet<IpAddr>, &Outage)> {
         self.outages.iter()
     }
 }

@@ -72,8 +72,8 @@ impl BridgeGroup {
         self.other_mac
     }
 
-    #[cfg(test)]
-    pub(crate) const fn set_mismatched_host_mac(&mut self, mac: Option<Mac>) {
+    #[cfg(any(test, feature = "fixtures"))]
+    pub const fn set_mismatched_host_mac(&mut self, mac: Option<Mac>) {
         self.other_mac = mac;
     }
 

@@ -27,7 +27,7 @@ mod pod_ports;
 mod shared_blocks;
 mod skip;
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;
 mod uplink;
 mod uplink_path;
 

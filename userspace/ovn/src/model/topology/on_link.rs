@@ -88,7 +88,7 @@ impl OnLink {
     }
 
     /// Returns `true` if `ip` is the next hop of a masquerade subnet, which no host has.
-    pub(crate) fn is_dummy_next_hop(&self, ip: IpAddr) -> bool {
+    pub fn is_dummy_next_hop(&self, ip: IpAddr) -> bool {
         self.masquerade()
             .any(|subnet| address_at(subnet, DUMMY_HOP_OFFSET) == Some(ip))
     }

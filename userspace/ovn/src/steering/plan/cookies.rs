@@ -20,7 +20,7 @@ pub const MANAGER_COOKIE: Cookie = OVNKUBE_COOKIE;
 
 /// The cookie for flows that ovnkube-node installs during startup to drop gratuitous ARP from the
 /// routers. On OpenShift, they drop all ARP requests from the routers.
-pub(crate) const STARTUP_COOKIE: Cookie = Cookie(0x0305);
+pub const STARTUP_COOKIE: Cookie = Cookie(0x0305);
 
 /// The fixed cookies that ovnkube-node uses on external bridges. In order, they cover default
 /// flows, path MTU discovery, gratuitous ARP and services with a local traffic policy. Other

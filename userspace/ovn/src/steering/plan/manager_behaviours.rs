@@ -129,12 +129,12 @@ impl ManagerBehaviours {
     }
 
     /// Whether ovnkube-node has a fan-out flow that omits this port.
-    pub(crate) fn fan_out_omits(&self, port: OfPort) -> bool {
+    pub fn fan_out_omits(&self, port: OfPort) -> bool {
         !self.fan_out_ports.is_empty() && !self.fan_out_ports.contains(&port)
     }
 
     /// Whether ovnkube-node's fan-out outputs to this port.
-    pub(crate) fn fan_out_includes(&self, port: OfPort) -> bool {
+    pub fn fan_out_includes(&self, port: OfPort) -> bool {
         self.fan_out_ports.contains(&port)
     }
 

@@ -46,12 +46,12 @@ pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
 pub use service_scope::{BYPASS_PRIORITY, ServiceScope, is_service_priority};
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
-pub(crate) use steering_flows::{REPLIES_TABLE, is_neighsteer_extension};
+pub use steering_flows::{REPLIES_TABLE, is_neighsteer_extension};
 pub use steering_lease::{
     LEASE_COOKIE, idle_timeout, lease_and_spacer, steering_lease_flow, steering_renewal,
 };
 
-pub(crate) use self::cookies::STARTUP_COOKIE;
+pub use self::cookies::STARTUP_COOKIE;
 use crate::model::topology::{BridgeGroup, IngressPort, host_endpoint::host_port};
 
 /// Plans one bridge. The result does not depend on the order of the group's ports and addresses.

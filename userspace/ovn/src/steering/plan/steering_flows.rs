@@ -31,7 +31,7 @@ const HOST_ARP_PRIORITY: u16 = 16;
 
 /// The table for learnt flows that direct a reply back to the requesting router. OVN-Kubernetes
 /// only uses tables up to 11.
-pub(crate) const REPLIES_TABLE: u8 = 52;
+pub const REPLIES_TABLE: u8 = 52;
 
 /// The priority of the flows that allow router frames sent from the shared MAC.
 const EGRESS_PRIORITY: u16 = 10;
@@ -99,7 +99,7 @@ fn to_followers(meter: u32) -> Vec<Action> {
 
 /// Whether the action is a packet-in or a learnt flow lookup, which neighsteer adds on top of the
 /// OKEP-6691 flows.
-pub(crate) const fn is_neighsteer_extension(action: &Action) -> bool {
+pub const fn is_neighsteer_extension(action: &Action) -> bool {
     matches!(
         action,
         Action::Controller { .. }

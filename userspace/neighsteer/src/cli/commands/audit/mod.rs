@@ -15,13 +15,13 @@ use neighsteer_contract::{
     words::count,
 };
 use neighsteer_datapath::hook::Hook;
+use neighsteer_diagnosis::{
+    audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
+    incidents::Cause,
+    node_checks::{Fault, verdict},
+};
 use neighsteer_openflow::flow::Flow;
 use neighsteer_ovn::{
-    diagnosis::{
-        audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
-        incidents::Cause,
-        node_checks::{Fault, verdict},
-    },
     mirroring::mirror::GroupMembers,
     model::topology::{BridgeGroup, Topology},
     steering::plan::{

@@ -1,12 +1,12 @@
 //! Tests the findings and output of `neighsteer audit`, using both synthetic reports and recorded
 //! nodes.
 
-use neighsteer_openflow::flow::InstalledFlow;
-use neighsteer_ovn::{
-    diagnosis::audit::{FanOut, Finding as AuditFinding, Lookups, TrafficKind, skipped_bridges},
-    fixtures::Recorded,
-    steering::plan::COOKIE,
+use neighsteer_diagnosis::{
+    audit::{FanOut, Finding as AuditFinding, Lookups, TrafficKind, skipped_bridges},
+    fixtures::observed,
 };
+use neighsteer_openflow::flow::InstalledFlow;
+use neighsteer_ovn::{fixtures::Recorded, steering::plan::COOKIE};
 
 use super::*;
 use crate::cli::output::tests::printed;
@@ -83,7 +83,7 @@ fn audits_of_recorded_nodes_match_snapshots() {
         let topology = node.topology();
         let audits = topology.groups.iter().map(|group| {
             let plan = plan(group, steering_gates().unwrap(), Install::Complete);
-            audit::audit(group, &plan, &node.observed(&plan), NO_TRACES)
+            audit::audit(group, &plan, &observed(&node, &plan), NO_TRACES)
         });
         let skipped_bridges = skipped_bridges(&topology, &node.rows());
         let audits: Vec<_> = audits.chain(skipped_bridges).map(Report::from).collect();
@@ -109,7 +109,7 @@ fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
     for node in SAMPLE_NODES {
         for group in &node.topology().groups {
             let plan = plan(group, steering_gates().unwrap(), Install::Complete);
-            let findings = audit::audit(group, &plan, &node.observed(&plan), NO_TRACES).findings;
+            let findings = audit::audit(group, &plan, &observed(&node, &plan), NO_TRACES).findings;
             let fan_outs: Vec<&FanOut> = findings
                 .iter()
                 .filter_map(|finding| match finding {
@@ -155,7 +155,7 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
         for group in &node.topology().groups {
             let gates = steering_gates().unwrap();
             let complete = plan(group, gates, Install::Complete);
-            let mut observed = node.observed(&complete);
+            let mut observed = observed(&node, &complete);
             observed
                 .flows
                 .retain(|installed| installed.flow.cookie != COOKIE);

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_diagnosis::node_checks::Meters;
 use neighsteer_ovn::{
-    diagnosis::node_checks::Meters,
     mirroring::{
         mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING},
         statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},

@@ -7,14 +7,12 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
+use neighsteer_diagnosis::node_checks::{self, Subject};
 use neighsteer_openflow::{
     switch::Switch,
     unixctl::{UnixCtlError, UnixCtlSession},
 };
-use neighsteer_ovn::{
-    diagnosis::node_checks::{self, Subject},
-    model::constants::DEFAULT_INTEGRATION_BRIDGE,
-};
+use neighsteer_ovn::model::constants::DEFAULT_INTEGRATION_BRIDGE;
 
 use super::add_part::{add_part, describe_error};
 use crate::{

@@ -3,9 +3,9 @@
 
 use neighsteer_contract::words::count;
 use neighsteer_datapath::{hook::Hook, load, netlink};
+use neighsteer_diagnosis::{audit, evidence::BlindSpot, node_checks::has_manager_synced};
 use neighsteer_openflow::{flow::InstalledFlow, ids::Cookie, switch::Switch};
 use neighsteer_ovn::{
-    diagnosis::{audit, evidence::BlindSpot, node_checks::has_manager_synced},
     model::topology::{BridgeGroup, SkipReason, UplinkPath, host_endpoint::HostEndpoint},
     steering::plan::{
         COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan,

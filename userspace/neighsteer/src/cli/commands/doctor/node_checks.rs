@@ -2,15 +2,13 @@
 //! packet paths, resubmit count and verdict (whether the bridge needs steering).
 
 use neighsteer_contract::need::{Answer, Load, Setup};
-use neighsteer_openflow::{description::PortDescription, flow::InstalledFlow};
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::FollowerNoFlood,
-        incidents::Cause,
-        node_checks::{Daemon, DaemonState, Subject, load},
-    },
-    steering::plan::awaits_manager,
+use neighsteer_diagnosis::{
+    audit::FollowerNoFlood,
+    incidents::Cause,
+    node_checks::{Daemon, DaemonState, Subject, load},
 };
+use neighsteer_openflow::{description::PortDescription, flow::InstalledFlow};
+use neighsteer_ovn::steering::plan::awaits_manager;
 
 use super::report::Report;
 use crate::{

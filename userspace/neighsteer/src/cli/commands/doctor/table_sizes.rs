@@ -4,15 +4,12 @@
 use std::sync::Arc;
 
 use neighsteer_contract::words::count;
-use neighsteer_openflow::unixctl::UnixCtl;
-use neighsteer_ovn::{
-    diagnosis::{
-        evidence::BindingTable,
-        incidents::{BindingGrowth, RowCounts},
-    },
-    mirroring::mirror::GroupMembers,
-    model::topology::BridgeGroup,
+use neighsteer_diagnosis::{
+    evidence::BindingTable,
+    incidents::{BindingGrowth, RowCounts},
 };
+use neighsteer_openflow::unixctl::UnixCtl;
+use neighsteer_ovn::{mirroring::mirror::GroupMembers, model::topology::BridgeGroup};
 
 use super::report::Report;
 use crate::{

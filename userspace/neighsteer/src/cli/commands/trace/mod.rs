@@ -8,11 +8,11 @@ mod tests;
 
 use anyhow::Context as _;
 use neighsteer_common::{classify::classify, frame::Bytes};
-use neighsteer_openflow::{ids::Port, switch::Switch, unixctl::UnixCtlSession};
-use neighsteer_ovn::{
-    diagnosis::audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
-    model::topology::BridgeGroup,
+use neighsteer_diagnosis::audit::{
+    DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered,
 };
+use neighsteer_openflow::{ids::Port, switch::Switch, unixctl::UnixCtlSession};
+use neighsteer_ovn::model::topology::BridgeGroup;
 
 use self::{frame::FrameArgs, report::Report};
 use super::audit::select_groups;

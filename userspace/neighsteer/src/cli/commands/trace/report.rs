@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeSet, io, ops::RangeInclusive, sync::Arc};
 
-use neighsteer_openflow::ids::Cookie;
-use neighsteer_ovn::diagnosis::audit::{
+use neighsteer_diagnosis::audit::{
     Delivery, Disagreement, RESUBMIT_LIMIT, Step, Translation, Visit,
 };
+use neighsteer_openflow::ids::Cookie;
 use serde::Serialize;
 
 use crate::cli::{commands::classify::Classified, output::print::Output};

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use neighsteer_ovn::{
-    diagnosis::audit::{PortNames, Translation, deliveries},
-    fixtures::{Network, Node},
-};
+use neighsteer_diagnosis::audit::{PortNames, Translation, deliveries};
+use neighsteer_ovn::fixtures::{Network, Node};
 
 use super::{report::Report, *};
 use crate::cli::output::tests::printed;
@@ -23,7 +21,7 @@ fn report(bytes: &[u8]) -> Report {
     let group = group();
     let verdict = classify(&Bytes::from(bytes), Some(&group.policy()));
     let translation = Translation::parse(include_str!(
-        "../../../../../ovn/src/diagnosis/audit/tests/two_routers.txt"
+        "../../../../../diagnosis/src/audit/tests/two_routers.txt"
     ));
     let names = PortNames::default();
     let mut seen_by = deliveries(&group, &names, &translation);

@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::why::{Check, OnWire, Part, changes_note};
 use neighsteer_ovn::{
-    diagnosis::why::{Check, OnWire, Part, changes_note},
     healing::{Assignment, SilentEgressIp},
     model::gateway::{FrameKind, Gateway, Role},
 };

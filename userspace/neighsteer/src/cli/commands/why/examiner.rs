@@ -8,16 +8,16 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::{
+    audit::{FollowerNoFlood, PortNames},
+    evidence::BindingTable,
+    why::{
+        Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
+        Steering, verdict,
+    },
+};
 use neighsteer_openflow::unixctl::FdbEntry;
 use neighsteer_ovn::{
-    diagnosis::{
-        audit::{FollowerNoFlood, PortNames},
-        evidence::BindingTable,
-        why::{
-            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
-            Steering, verdict,
-        },
-    },
     mirroring::{mirror::GroupMembers, statics::Owner},
     model::{
         gateway::{Gateway, Role},

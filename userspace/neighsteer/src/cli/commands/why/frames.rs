@@ -4,14 +4,12 @@
 use std::net::IpAddr;
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::audit::Fields;
 use neighsteer_openflow::{flow::InstalledFlow, ids::Port, unixctl::FdbEntry};
-use neighsteer_ovn::{
-    diagnosis::audit::Fields,
-    model::{
-        frames::NeighbourMessage,
-        prefix::Prefix,
-        topology::{BridgeGroup, GatewayRouter},
-    },
+use neighsteer_ovn::model::{
+    frames::NeighbourMessage,
+    prefix::Prefix,
+    topology::{BridgeGroup, GatewayRouter},
 };
 
 use super::probe;

@@ -3,13 +3,11 @@
 use std::{io, net::IpAddr};
 
 use neighsteer_datapath::netlink::route_to;
-use neighsteer_ovn::{
-    diagnosis::{
-        node_checks::has_manager_synced,
-        why::{Check, HostRoute, Part, Route},
-    },
-    model::gateway::Path,
+use neighsteer_diagnosis::{
+    node_checks::has_manager_synced,
+    why::{Check, HostRoute, Part, Route},
 };
+use neighsteer_ovn::model::gateway::Path;
 use nix::net::if_::if_indextoname;
 
 use super::examiner::Examiner;

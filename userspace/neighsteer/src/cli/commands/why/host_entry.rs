@@ -5,10 +5,8 @@ use std::net::IpAddr;
 
 use neighsteer_common::ids::Mac;
 use neighsteer_datapath::netlink;
-use neighsteer_ovn::{
-    diagnosis::why::{Check, changes_note},
-    model::topology::BridgeGroup,
-};
+use neighsteer_diagnosis::why::{Check, changes_note};
+use neighsteer_ovn::model::topology::BridgeGroup;
 
 use crate::agent::monitor::kernel::host_interface;
 

@@ -29,13 +29,11 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use neighsteer_contract::why::Why;
-use neighsteer_ovn::{
-    diagnosis::why::{
-        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
-        explain_dead_next_hop, verdict,
-    },
-    model::gateway::{Gateway, Path, network_name},
+use neighsteer_diagnosis::why::{
+    Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
+    explain_dead_next_hop, verdict,
 };
+use neighsteer_ovn::model::gateway::{Gateway, Path, network_name};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Mutex,

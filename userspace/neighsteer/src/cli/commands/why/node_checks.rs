@@ -7,14 +7,12 @@
 use std::net::IpAddr;
 
 use anyhow::anyhow;
-use neighsteer_ovn::{
-    diagnosis::{
-        incidents::Cause,
-        node_checks::{Fault, port_faults},
-        why::{Check, Outcome, Part},
-    },
-    model::topology::{SkipReason, Topology},
+use neighsteer_diagnosis::{
+    incidents::Cause,
+    node_checks::{Fault, port_faults},
+    why::{Check, Outcome, Part},
 };
+use neighsteer_ovn::model::topology::{SkipReason, Topology};
 
 use super::examiner::Examiner;
 use crate::cli::client::{

@@ -19,13 +19,11 @@ use neighsteer_datapath::{
     neighbor_socket::{CapturedFrame, NeighborSocket},
     packet::PacketSocket,
 };
-use neighsteer_ovn::{
-    diagnosis::evidence::ProbeReplies,
-    model::{
-        frames::{Message, NeighbourMessage},
-        gateway::{FrameKind, Gateway, ReceivedFrame},
-        topology::BridgeGroup,
-    },
+use neighsteer_diagnosis::evidence::ProbeReplies;
+use neighsteer_ovn::model::{
+    frames::{Message, NeighbourMessage},
+    gateway::{FrameKind, Gateway, ReceivedFrame},
+    topology::BridgeGroup,
 };
 use nix::net::if_::if_nametoindex;
 

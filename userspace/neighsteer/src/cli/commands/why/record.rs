@@ -9,9 +9,9 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::{evidence::BindingTable, why::check_route};
 use neighsteer_openflow::unixctl::FdbEntry;
 use neighsteer_ovn::{
-    diagnosis::{evidence::BindingTable, why::check_route},
     model::{
         gateway::{Gateway, Northbound},
         topology::BridgeGroup,

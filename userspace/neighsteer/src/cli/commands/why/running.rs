@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
+use neighsteer_diagnosis::{
+    incidents::Record,
+    why::{Agent, Check, CheckedPath, Part},
+};
 use neighsteer_ovn::{
-    diagnosis::{
-        incidents::Record,
-        why::{Agent, Check, CheckedPath, Part},
-    },
     model::topology::{BridgeGroup, GatewayRouter},
     steering::redirect::Redirect,
 };

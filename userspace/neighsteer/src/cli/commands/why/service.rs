@@ -1,10 +1,8 @@
 //! Checks whether a load balancer answers ARP or NDP for a Service's address in the node's subnet.
 //! Pods do not depend on that, because OVN translates the address, but external clients do.
 
-use neighsteer_ovn::{
-    diagnosis::why::{Check, OnWire, Part, changes_note},
-    model::gateway::{Gateway, Role},
-};
+use neighsteer_diagnosis::why::{Check, OnWire, Part, changes_note};
+use neighsteer_ovn::model::gateway::{Gateway, Role};
 
 use super::{examiner::Examiner, lock};
 

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use neighsteer_diagnosis::{
+    audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
+    why::Steering,
+};
 use neighsteer_ovn::{
-    diagnosis::{
-        audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
-        why::Steering,
-    },
     model::topology::{BridgeGroup, GatewayRouter},
     steering::plan::{COOKIE, MANAGER_COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
 };

@@ -12,16 +12,14 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use neighsteer_datapath::read::now_ns;
-use neighsteer_openflow::ids::Port;
-use neighsteer_ovn::{
-    diagnosis::{
-        audit::Fields,
-        evidence::BindingTable,
-        node_checks::DaemonState,
-        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
-    },
-    model::gateway::FrameKind,
+use neighsteer_diagnosis::{
+    audit::Fields,
+    evidence::BindingTable,
+    node_checks::DaemonState,
+    why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
 };
+use neighsteer_openflow::ids::Port;
+use neighsteer_ovn::model::gateway::FrameKind;
 use tokio::time::sleep;
 
 use super::{

@@ -13,13 +13,13 @@ use crate::{
 
 impl Mirror {
     /// The `MAC_Binding` rows that this mirror stores.
-    pub(crate) const fn table(&self) -> &Table {
+    pub const fn table(&self) -> &Table {
         &self.table
     }
 
     /// A lookup of the source's and the followers' MAC bindings by address; empty if the group has
     /// no source.
-    pub(crate) fn router_rows(&self) -> RouterRows<'_> {
+    pub fn router_rows(&self) -> RouterRows<'_> {
         let members = &self.group.members;
         let routers = members
             .source

@@ -21,7 +21,7 @@ impl Mirror {
         self.undecided.iter().copied()
     }
 
-    pub(crate) fn is_undecided(&self, ip: IpAddr) -> bool {
+    pub fn is_undecided(&self, ip: IpAddr) -> bool {
         self.undecided.contains(&ip)
     }
 

@@ -23,7 +23,7 @@ impl Northbound {
 
     /// Like [`path`](Self::path), but also collects matching next hops that northd ignores into
     /// `unused_hops`.
-    pub(crate) fn follow(
+    pub fn follow(
         &self,
         gateway: &GatewayRouter,
         pod_ips: &[IpAddr],

@@ -11,7 +11,7 @@ mod tests;
 use std::{net::IpAddr, sync::Arc};
 
 pub use self::northbound::{Northbound, Pod};
-pub(crate) use self::route_choice::UnusedNextHop;
+pub use self::route_choice::UnusedNextHop;
 use crate::model::prefix::Prefix;
 
 /// The outcome of routing a pod's packet.

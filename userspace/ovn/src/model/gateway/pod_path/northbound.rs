@@ -48,7 +48,7 @@ const TABLES: [(&str, &str); 9] = [
 /// A snapshot of a zone's northbound database: routers, routes, policies, pods and Services.
 #[derive(Clone, Debug, Default)]
 pub struct Northbound {
-    pub(crate) routes: Routes,
+    pub routes: Routes,
     /// Management port addresses, keyed by port name without the `k8s-` prefix.
     pub(super) management: BTreeMap<String, Vec<IpAddr>>,
     /// Service names (`namespace/name`), keyed by address and then network.
@@ -142,11 +142,7 @@ impl Northbound {
 
     /// Looks up a Service by address and returns its network and name. Prefers a match in
     /// `network`.
-    pub(crate) fn service(
-        &self,
-        address: IpAddr,
-        network: &Network,
-    ) -> Option<(&Network, &Arc<str>)> {
+    pub fn service(&self, address: IpAddr, network: &Network) -> Option<(&Network, &Arc<str>)> {
         let services = self.services.get(&address)?;
         services
             .get_key_value(network)

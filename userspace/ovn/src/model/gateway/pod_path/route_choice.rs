@@ -42,16 +42,16 @@ pub(super) struct Forwarding<'a> {
 
 /// A next hop that northd does not use, although its route or policy matches the packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnusedNextHop {
-    pub(crate) router: Arc<str>,
+pub struct UnusedNextHop {
+    pub router: Arc<str>,
     /// A human-readable description of the route or policy.
-    pub(crate) rule: String,
-    pub(crate) next_hop: IpAddr,
+    pub rule: String,
+    pub next_hop: IpAddr,
     /// `true` if the BFD session is down, `false` if the next hop is unreachable from any router
     /// port.
-    pub(crate) is_bfd_down: bool,
+    pub is_bfd_down: bool,
     /// Whether the same route or policy has another next hop that is used instead.
-    pub(crate) has_alternative: bool,
+    pub has_alternative: bool,
 }
 
 impl UnusedNextHop {

@@ -31,14 +31,12 @@ fn overlay_coexists_with_recorded_ovnkube_flows() {
     ] {
         let group = &node.topology().groups[0];
         let plan = plan(group, steering_on(), Install::Overlay);
-        let observed = node.observed(&plan);
-        assert!(manager_flows(&observed.flows).is_some());
-        assert_eq!(
-            conflicting_flows(&plan, &observed.flows),
-            Vec::<String>::new()
-        );
-        assert!(!is_steered_by_others(&observed.flows));
-        let no_flood = observed.ports.iter().filter(|port| port.no_flood);
+        let installed = node.flows(&plan.bridge);
+        assert!(manager_flows(&installed).is_some());
+        assert_eq!(conflicting_flows(&plan, &installed), Vec::<String>::new());
+        assert!(!is_steered_by_others(&installed));
+        let ports = node.ports(&plan.bridge);
+        let no_flood = ports.iter().filter(|port| port.no_flood);
         assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
         assert_eq!(plan.static_fdb.unwrap().vlan, vlan);
         for port in group.ingress_ports() {
@@ -57,7 +55,7 @@ fn upgrade_only_deletes_per_follower_flows() {
     for (node, old_agent_flows) in Recorded::UPGRADED {
         let group = &node.topology().groups[0];
         let plan = plan(group, steering_on(), Install::Overlay);
-        let mut installed = node.observed(&plan).flows;
+        let mut installed = node.flows(&plan.bridge);
         let old_agent_flows = neighsteer_openflow::parse::parse_dump(old_agent_flows).unwrap();
         installed.extend(old_agent_flows);
         let changes = diff(&plan.flows, &installed);

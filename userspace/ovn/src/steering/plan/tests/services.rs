@@ -28,7 +28,7 @@ fn service_flows(installed: &str) -> ServiceFlows {
 /// action.
 fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
     let plan = plan(&node.topology().groups[0], steering_on(), Install::Overlay);
-    let flows = plan.service_flows(&node.observed(&plan).flows).flows;
+    let flows = plan.service_flows(&node.flows(&plan.bridge)).flows;
     flows
         .into_iter()
         .map(|mut flow| {
