@@ -328,12 +328,7 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
         (
             "NEIGHSTEER_DATAPATH=xdp NEIGHSTEER_CHECK_INTERVAL=5 NEIGHSTEER_MATCH=mark",
             "datapath=xdp check-interval=5",
-            "NEIGHSTEER_MATCH is deprecated and has no effect",
-        ),
-        (
-            "NEIGHSTEER_NODE_BINDINGS=auto",
-            "node-bindings=static",
-            "auto is deprecated",
+            "NEIGHSTEER_MATCH is unknown and ignored",
         ),
         (
             "NEIGHSTEER_MIROR=all",
@@ -369,10 +364,10 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
 fn log_level_warning_is_alias_for_warn() {
     // With JSON output, warnings are emitted as log records.
     for (level, warnings) in [("warning", 1), ("error", 0)] {
-        // The deprecated `--match` flag causes one warning.
+        // The unknown variable causes one warning.
         let log = config_show(
-            "-o json --match mark",
-            &format!("NEIGHSTEER_LOG={level}"),
+            "-o json",
+            &format!("NEIGHSTEER_LOG={level} NEIGHSTEER_MIROR=all"),
             EMPTY_FILE,
         )
         .stderr;

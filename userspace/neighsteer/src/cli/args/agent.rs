@@ -134,9 +134,6 @@ pub(crate) struct AgentSettings {
     /// ovnkube owns
     #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", switch())]
     scan_limit: bool,
-    /// Never give a router its own meter, even with --scan-limit
-    #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT", switch())]
-    no_scan_limit: bool,
     /// Do not add flows that rewrite a neighbour's old MAC after a failover. Each router then sends
     /// to the old MAC until ovn-controller has applied its row
     #[arg(long, env = "NEIGHSTEER_NO_REDIRECT", switch())]
@@ -317,7 +314,7 @@ impl AgentSettings {
             },
             mirror_grace: mirror.mirror_grace,
             redirect: !self.no_redirect,
-            limit_scans: self.scan_limit && !self.no_scan_limit,
+            limit_scans: self.scan_limit,
             node_addresses: self.node_address.iter().copied().collect(),
             nodes: NodeConfig {
                 keep_rows: self.keep_rows && !gates.steering(),
@@ -375,13 +372,11 @@ mod tests {
     }
 
     #[test]
-    fn scan_limit_is_opt_in_and_no_scan_limit_wins() {
+    fn scan_limit_is_opt_in() {
         for (flags, expected) in [
             ("", false),
             ("--scan-limit", true),
             ("--scan-limit=false", false),
-            ("--no-scan-limit", false),
-            ("--scan-limit --no-scan-limit", false),
         ] {
             let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
             let config = args.settings.config().unwrap();

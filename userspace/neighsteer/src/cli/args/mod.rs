@@ -5,7 +5,6 @@ pub(crate) mod agent;
 mod command_groups;
 pub(crate) mod config_file;
 pub(crate) mod connection;
-mod deprecated;
 mod environment;
 pub(crate) mod gates;
 pub(crate) mod host;

@@ -9,10 +9,7 @@ use neighsteer_ovn::{
 };
 use neighsteer_sources::SourceConfig;
 
-use super::{
-    deprecated,
-    values::{list_item, milliseconds},
-};
+use super::values::{list_item, milliseconds};
 use crate::agent::config::NodeConfig;
 
 /// The flags for reading Node objects and for static bindings of node IPs.
@@ -44,7 +41,7 @@ pub(crate) struct NodeArgs {
     /// turned on by --enable-network-segmentation and --disable-udn-arp-ndp-flood without --steer]
     #[arg(
         long,
-        value_parser = deprecated::node_bindings(),
+        value_enum,
         hide_possible_values = true,
         value_name = "static|asked",
         env = "NEIGHSTEER_NODE_BINDINGS"

@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command};
 
 use super::{
     config_file::{self, ConfigFile},
-    deprecated, environment, running_agent, short_help, spelling,
+    environment, running_agent, short_help, spelling,
 };
 use crate::agent::errors::format_error_chain;
 
@@ -21,7 +21,7 @@ pub(crate) struct Parsed {
     /// The definition of all commands and flags, with the file's values as defaults.
     pub(crate) command: Command,
     pub(crate) file: ConfigFile,
-    /// Warnings about unknown variables, deprecated flags and an ignored configuration file.
+    /// Warnings about unknown variables and an ignored configuration file.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Parsed {
 /// regardless.
 pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let arguments: Vec<OsString> = env::args_os().collect();
-    let command = spelling::add_aliases(deprecated::add_flags(command));
+    let command = spelling::add_aliases(command);
     let mut warnings = environment::warnings(&command);
     let command = environment::apply(command);
 
@@ -80,7 +80,6 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
             None => error.into(),
         }
     })?;
-    warnings.extend(deprecated::warnings(&matches));
 
     // If the command inherits the running agent's settings, parse once more with those.
     if let Some(merged) = running_agent::merge_settings(&file, &command, &matches) {

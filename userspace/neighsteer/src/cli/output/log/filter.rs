@@ -1,138 +1,10 @@
-//! Parses `--log`, which accepts a level or directives such as `neighsteer_ovsdb=debug`. Targets
-//! from older releases are mapped to their current modules.
+//! Parses `--log`, which accepts a level or directives such as `neighsteer_ovsdb=debug`.
 
 use anyhow::{Context as _, bail};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
 const LEVELS: &str = "off, error, warn, info, debug and trace";
-
-/// Maps log targets from older releases to their current modules.
-const MOVED_TARGETS: &[(&str, &str)] = &[
-    (
-        "neighsteer::agent::monitor::report",
-        "neighsteer::agent::monitor::incident_log",
-    ),
-    (
-        "neighsteer_sources::kubernetes::report",
-        "neighsteer_sources::kubernetes::write_events",
-    ),
-    (
-        "neighsteer::agent::attachments",
-        "neighsteer::agent::ebpf::attach",
-    ),
-    (
-        "neighsteer::agent::control",
-        "neighsteer::agent::api::socket",
-    ),
-    (
-        "neighsteer::agent::database_locks",
-        "neighsteer::agent::db::transact",
-    ),
-    (
-        "neighsteer::agent::databases",
-        "neighsteer::agent::db::connect",
-    ),
-    (
-        "neighsteer::agent::dropping",
-        "neighsteer::agent::ebpf::drop_support",
-    ),
-    (
-        "neighsteer::agent::host_side",
-        "neighsteer::agent::dpu::representors",
-    ),
-    ("neighsteer::agent::http", "neighsteer::agent::api::http"),
-    (
-        "neighsteer::agent::lock",
-        "neighsteer::agent::process::lock",
-    ),
-    (
-        "neighsteer::agent::mirroring",
-        "neighsteer::agent::bindings::mirrors",
-    ),
-    (
-        "neighsteer::agent::neighbours",
-        "neighsteer::agent::monitor",
-    ),
-    (
-        "neighsteer::agent::neighbours::told",
-        "neighsteer::agent::monitor::incident_log",
-    ),
-    (
-        "neighsteer::agent::node_bindings",
-        "neighsteer::agent::bindings::node_ips",
-    ),
-    (
-        "neighsteer::agent::observing",
-        "neighsteer::agent::dpu::host_agent",
-    ),
-    (
-        "neighsteer::agent::questions",
-        "neighsteer::agent::bindings::resolvers",
-    ),
-    (
-        "neighsteer::agent::bindings::packet_ins",
-        "neighsteer::agent::bindings::resolvers",
-    ),
-    (
-        "neighsteer::agent::bindings::redirects",
-        "neighsteer::agent::bindings::redirector",
-    ),
-    (
-        "neighsteer::agent::scans",
-        "neighsteer::agent::bindings::scan_limits",
-    ),
-    (
-        "neighsteer::agent::static_rows",
-        "neighsteer::agent::bindings::static_rows",
-    ),
-    (
-        "neighsteer::agent::transactions",
-        "neighsteer::agent::db::transact",
-    ),
-    (
-        "neighsteer::agent::watchdog",
-        "neighsteer::agent::process::watchdog",
-    ),
-    (
-        "neighsteer::agent::writing",
-        "neighsteer::agent::db::transact",
-    ),
-    (
-        "neighsteer::cli::args::nodes",
-        "neighsteer::cli::commands::bindings::not_mirrored",
-    ),
-    ("neighsteer::cli::agent", "neighsteer::cli::commands::agent"),
-    (
-        "neighsteer::cli::datapath",
-        "neighsteer::cli::commands::datapath",
-    ),
-    ("neighsteer::cli::log", "neighsteer::cli::output::log"),
-    (
-        "neighsteer::cli::nodes",
-        "neighsteer::cli::commands::bindings::not_mirrored",
-    ),
-    ("neighsteer::cli::pause", "neighsteer::cli::commands::pause"),
-    ("neighsteer::datapath", "neighsteer_datapath"),
-    (
-        "neighsteer::datapath::attach",
-        "neighsteer_datapath::attach",
-    ),
-    (
-        "neighsteer::datapath::attach",
-        "neighsteer_datapath::other_versions",
-    ),
-    // Older releases used this target as the example in `--help`.
-    ("neighsteer::mirror", "neighsteer::agent::bindings::mirrors"),
-    ("neighsteer::openflow", "neighsteer_openflow"),
-    ("neighsteer::ovsdb", "neighsteer_ovsdb"),
-    ("neighsteer::ovsdb::link", "neighsteer_ovsdb::connection"),
-    ("neighsteer::sources", "neighsteer_sources"),
-    (
-        "neighsteer_datapath::attach",
-        "neighsteer_datapath::other_versions",
-    ),
-];
 
 /// Parses `--log`. The `default` level is only added if `text` is empty or contains what looks like
 /// a mistyped level. The latter also produces a warning.
@@ -146,8 +18,7 @@ pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Opt
     Ok((filter, warning))
 }
 
-/// Splits `--log` into directives, adding extra ones for modules that have moved. If two directives
-/// have the same target, the later one wins. Also returns a warning for a mistyped level.
+/// Splits `--log` into directives. Also returns a warning for a mistyped level.
 fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
     let mut explicit = Vec::new();
     let mut unknown_word = None;
@@ -190,12 +61,6 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
         )
     });
 
-    // Translate longer targets last, so that the more specific directive wins.
-    let mut by_length: Vec<&String> = explicit.iter().collect();
-    by_length.sort_by_key(|directive| target_of(directive).len());
-    for directive in by_length {
-        all.extend(translate_moved(directive));
-    }
     all.extend(explicit);
     Ok((all, warning))
 }
@@ -212,38 +77,8 @@ fn parse_level(word: &str) -> Option<LevelFilter> {
     }
 }
 
-fn target_of(directive: &str) -> &str {
-    directive.split(['=', '[']).next().unwrap_or_default()
-}
-
-/// Translates a directive for an old log target into directives for the current modules.
-fn translate_moved(directive: &str) -> Vec<String> {
-    let target = target_of(directive);
-    // The part after the target, such as `=debug`.
-    let suffix = directive.strip_prefix(target).unwrap_or_default();
-    // Directives match targets by prefix.
-    let descendants = MOVED_TARGETS
-        .iter()
-        .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target))
-        .map(|(_, new)| format!("{new}{suffix}"));
-    // The target may also be a submodule of a module that has moved.
-    let ancestor = MOVED_TARGETS
-        .iter()
-        .rev()
-        .find(|(old, _)| target.starts_with(old))
-        .and_then(|(old, new)| {
-            let child = target
-                .strip_prefix(old)
-                .filter(|child| child.starts_with("::"))?;
-            Some(format!("{new}{child}{suffix}"))
-        });
-    descendants.chain(ancestor).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn expand(text: &str) -> String {
@@ -268,46 +103,5 @@ mod tests {
         assert!(warning.unwrap().contains("verbose is not a log level"));
         let error = parse("neighsteer=loud", "info").unwrap_err().to_string();
         assert!(error.contains("loud is not a log level"), "{error}");
-    }
-
-    #[test]
-    fn old_targets_map_to_current_modules() {
-        for (old, new) in [
-            (
-                "neighsteer::agent::mirroring",
-                "neighsteer::agent::bindings::mirrors",
-            ),
-            (
-                "neighsteer::agent::mirror",
-                "neighsteer::agent::bindings::mirrors",
-            ),
-            (
-                "neighsteer::agent::neighbours::told",
-                "neighsteer::agent::monitor::incident_log",
-            ),
-            ("neighsteer::ovsdb::session", "neighsteer_ovsdb::session"),
-        ] {
-            assert_eq!(
-                expand(&format!("{old}=trace")),
-                format!("{new}=trace,{old}=trace")
-            );
-        }
-        assert_eq!(expand("neighsteer=debug"), "neighsteer=debug");
-    }
-
-    #[test]
-    fn moved_targets_point_to_existing_modules() {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for (_, target) in MOVED_TARGETS {
-            let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
-            let source = crates
-                .join(name.trim_start_matches("neighsteer_"))
-                .join("src");
-            let path = source.join(module.replace("::", "/"));
-            assert!(
-                path.is_dir() || path.with_extension("rs").is_file(),
-                "{target} has moved: change it in MOVED_TARGETS"
-            );
-        }
     }
 }
