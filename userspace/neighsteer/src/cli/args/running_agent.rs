@@ -105,10 +105,7 @@ pub(super) fn merge_settings(
     }
 
     let agent_command = command.find_subcommand("agent")?;
-    let FetchedSettings {
-        settings,
-        is_complete,
-    } = fetch_settings(&state_directory(agent_command, sub_matches)?)?;
+    let settings = fetch_settings(&state_directory(agent_command, sub_matches)?)?;
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
@@ -140,10 +137,8 @@ pub(super) fn merge_settings(
         }
     }
 
-    if is_complete {
-        // The file may have changed since the agent read it, so drop settings that the agent lacks.
-        file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
-    }
+    // The file may have changed since the agent read it, so drop settings that the agent lacks.
+    file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     file.overlay_agent_settings(values, agent_command);
     Some(file)
 }
@@ -184,50 +179,15 @@ fn state_directory(agent_command: &Command, sub_matches: &ArgMatches) -> Option<
     })
 }
 
-/// The settings that a running agent reported.
-struct FetchedSettings {
-    settings: Settings,
-    /// False for agents up to 0.2.0, which only expose two settings, through their status.
-    is_complete: bool,
-}
-
 /// Fetches the agent's settings, or returns `None` if no agent responds.
-fn fetch_settings(directory: &Path) -> Option<FetchedSettings> {
+fn fetch_settings(directory: &Path) -> Option<Settings> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .ok()?;
-    runtime.block_on(async {
-        match socket::send(directory, &Message::Settings).await {
-            Ok(Some(settings)) => {
-                return Some(FetchedSettings {
-                    settings,
-                    is_complete: true,
-                });
-            }
-            Ok(None) | Err(ControlError::Refused { .. }) => {}
-            Err(_) => return None,
-        }
-
-        // An older agent does not support that message, so fall back to its status.
-        let status: AgentStatus = socket::request_as(directory, socket::Command::Status)
-            .await
-            .ok()?;
-        let mut values = BTreeMap::from([("mode".to_owned(), vec![status.mode.to_string()])]);
-        // Set the feature gates, because setting `steer` could also change the default for
-        // `node-bindings`.
-        let gates = [gates::SEGMENTATION_GATE, gates::STEERING_GATE];
-        for id in gates {
-            values.insert(id.replace('_', "-"), vec![status.steering_gate.to_string()]);
-        }
-        Some(FetchedSettings {
-            settings: Settings {
-                directory: PathBuf::new(),
-                values,
-            },
-            is_complete: false,
-        })
-    })
+    runtime
+        .block_on(socket::send(directory, &Message::Settings))
+        .ok()?
 }
 
 /// Makes any paths in the value absolute. Returns `None` if a path does not exist, for example
