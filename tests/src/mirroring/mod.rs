@@ -140,7 +140,6 @@ impl Mirroring {
             setting,
             ovn_version: None,
             has_packet_ins,
-            drops_requests: false,
         };
         self.mirrors.set_modes([(BRIDGE.into(), mode)].into());
     }

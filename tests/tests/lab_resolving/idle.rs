@@ -263,7 +263,6 @@ fn default_mode_does_not_warn_about_probes() {
     // "asked" means that bindings are mirrored on demand.
     assert_eq!(mode["in_use"], "asked");
     assert_eq!(mode["warning"], json!(null));
-    assert_eq!(mode["expected_probes"], json!(null));
 
     let status = run_checked(&mut rig.query(&["status", "--details"]));
     assert!(status.contains("mirror br-ex: "), "{status}");

@@ -127,12 +127,6 @@ pub struct MirrorMode<T = Text> {
     pub why: T,
     /// Whether the resolver is connected to the bridge, and so can receive packet-ins.
     pub packet_ins: bool,
-    /// Upper bound on the ARP requests and NSs that OVN will send to probe unused rows for the
-    /// current neighbours. Only set with `--mirror all`, when the bridge has followers and the OVN
-    /// version is known to probe.
-    pub expected_probes: Option<usize>,
-    /// Human-readable warning about `expected_probes`.
-    pub warning: Option<T>,
 }
 
 /// A problem detected on a node.

@@ -61,7 +61,7 @@ pub fn settings() -> Settings {
         correction_ms: 200,
         retry: Retry::new(100, 1_000),
         // The backoff for mirroring a flapping MAC.
-        moving: Retry::new(100, 1_000),
+        flap_backoff: Retry::new(100, 1_000),
         compare_ms: 1_000,
         ..Settings::default()
     }

@@ -51,21 +51,24 @@ const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
 
 /// Returns settings with small transactions and short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
-    let (debounce_ms, max_delay_ms) = (100, 500);
     Settings {
+        debounce_ms: 100,
+        max_delay_ms: 500,
+        report_wait_ms: 1_000,
         chunk_rows: 100,
         retry: Retry::new(100, 500),
         ..Settings::default()
     }
-    .with_batching(debounce_ms, max_delay_ms)
-    .with_report_wait_ms(1_000)
 }
 
 /// Returns settings with a batching window long enough to span several test steps, even on a busy
 /// machine.
 pub fn long_window_settings() -> Settings {
-    let (debounce_ms, max_delay_ms) = (2_000, 10_000);
-    settings().with_batching(debounce_ms, max_delay_ms)
+    Settings {
+        debounce_ms: 2_000,
+        max_delay_ms: 10_000,
+        ..settings()
+    }
 }
 
 /// Returns a node's address: IPv4 for even numbers, IPv6 for odd ones.

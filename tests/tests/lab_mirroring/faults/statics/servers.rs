@@ -124,7 +124,7 @@ async fn follower_rejoining_during_server_hang_is_not_rewritten() {
     harness.targets.push(target);
     harness.submit_desired_state();
     harness
-        .run_for(Duration::from_millis(3 * harness.settings.debounce_ms()))
+        .run_for(Duration::from_millis(3 * harness.settings.debounce_ms))
         .await;
     harness.server.resume().unwrap();
     harness.converge_and_check_history().await;

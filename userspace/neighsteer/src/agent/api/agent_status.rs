@@ -3,8 +3,7 @@
 //! The CLI may be older or newer than the agent, so missing fields use their defaults and unknown
 //! fields and enum values are tolerated.
 //!
-//! Static strings are deserialised by interning them. The `obsolete_fields` serialisers
-//! add obsolete fields that remain part of the JSON format.
+//! Static strings are deserialised by interning them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +31,6 @@ use neighsteer_ovn::{
 use neighsteer_ovsdb::lock_state::LockState;
 use serde::{Deserialize, Serialize};
 
-use super::obsolete_fields;
 use crate::agent::{
     bindings::{
         mirrors::Mirrors,
@@ -93,12 +91,10 @@ pub(crate) struct AgentStatus {
     #[serde(deserialize_with = "static_str::keys")]
     pub(crate) databases: BTreeMap<StaticStr, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
-    #[serde(serialize_with = "obsolete_fields::groups")]
     pub(crate) groups: Vec<GroupStatus>,
     /// Routers, ports, bridges and settings excluded from the topology, and why.
     pub(crate) skipped: Vec<Skipped>,
     /// The state of the eBPF program on each interface.
-    #[serde(serialize_with = "obsolete_fields::datapath")]
     pub(crate) datapath: Vec<DatapathStatus>,
     /// The state of each bridge's flows, no-flood flags and static FDB entry.
     pub(crate) steering: Vec<BridgeSteering>,
@@ -108,7 +104,6 @@ pub(crate) struct AgentStatus {
     #[serde(deserialize_with = "or_default")]
     pub(crate) mirror_lock: Option<LockState>,
     /// Mirror status for each bridge.
-    #[serde(serialize_with = "obsolete_fields::mirror")]
     pub(crate) mirror: BTreeMap<String, mirror::Status>,
     /// Redirect status for each bridge. Empty with `--no-redirect`.
     pub(crate) redirects: BTreeMap<String, redirect::Status>,
@@ -526,7 +521,7 @@ mod tests {
             "steering": [{"bridge": "br-ex", "standing_down": true}],
             "shared_lookup": {"br-ex": {"state": "unavailable", "reason": "no table"}},
             "incidents": [{"cause": "no-carrier", "figures": {"count": 2}}],
-            "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked", "warning": "probes"}}, "br-1": {}},
+            "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked"}}, "br-1": {}},
         }));
         let wire_json = json!(status.with_problems());
         let plugin_status = neighsteer_contract::status::Status::deserialize(&wire_json).unwrap();
@@ -535,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn json_round_trips_and_keeps_legacy_fields() {
+    fn json_round_trips_and_has_counters_that_are_zero() {
         let status = AgentStatus {
             groups: vec![GroupStatus::default()],
             datapath: vec![DatapathStatus::default()],
@@ -547,17 +542,10 @@ mod tests {
         };
         let json = json!(status);
         assert_eq!(json!(parse_status(&json)), json);
-        for path in ["/groups/0/no_mark", "/datapath/0/steering_mark"] {
-            assert_eq!(json.pointer(path), Some(&Value::Null), "{path}");
-        }
         for path in [
-            "pinned",
             "counters/writes/drift",
-            "counters/node_writes/fill",
             "counters/skips/fresh",
-            "counters/bad_rows/no_port",
             "counters/latency/sum",
-            "counters/transaction_rows/count",
         ] {
             let found = json["mirror"]["br-ex"].pointer(&format!("/{path}"));
             assert_eq!(found, Some(&json!(0)), "{path}");

@@ -32,8 +32,6 @@ pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorM
         in_use: variant_name(mode.in_use).into(),
         why: mode.why.clone().into(),
         packet_ins: mode.packet_ins,
-        expected_probes: mode.expected_probes,
-        warning: mode.warning.clone().map(T::from),
     }
 }
 

@@ -7,7 +7,6 @@ pub(crate) mod health;
 pub(crate) mod http;
 pub mod metrics;
 pub(crate) mod named;
-mod obsolete_fields;
 pub(crate) mod problems;
 mod readiness;
 pub mod socket;

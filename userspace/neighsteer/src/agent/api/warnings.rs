@@ -72,13 +72,7 @@ pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {
             )));
         }
     }
-    for (bridge, mirror) in &status.mirror {
-        if let Some(text) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            let finding =
-                warning(format!("bridge {bridge}: {text}")).with_advice("use --mirror auto");
-            findings.push(finding.for_check(format!("mirror on {bridge}")));
-        }
-    }
+    for (bridge, mirror) in &status.mirror {}
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
         if lookup.state == State::Unavailable {
             let text = shared_lookup_warning(lookup.reason.as_deref());

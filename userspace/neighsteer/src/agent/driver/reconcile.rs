@@ -148,7 +148,6 @@ impl Driver {
                     setting: self.config.mirror_to,
                     ovn_version: northd_version(self.model.rows()).cloned(),
                     has_packet_ins: self.resolvers.is_connected(&group.bridge),
-                    drops_requests: false,
                 };
                 (Arc::clone(&group.bridge), mode)
             })

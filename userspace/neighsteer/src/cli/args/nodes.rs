@@ -97,7 +97,9 @@ impl NodeArgs {
             static_rows: self.node_static_rows,
             settings: Settings {
                 masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),
-                ..Settings::default().with_batching(debounce_ms, max_delay_ms)
+                debounce_ms,
+                max_delay_ms,
+                ..Settings::default()
             },
             keep_rows: false,
         }

@@ -112,7 +112,7 @@ pub fn compare_rows<'a>(
             let is_copied_to_all_followers = || members.is_for_all(ip);
             if matches!(need, Need::Insert | Need::Refresh(_)) && !is_copied_to_all_followers() {
                 let refresh_due_at = None;
-                need = Need::Nothing(Skip::LEFT_TO_OVN, refresh_due_at);
+                need = Need::Nothing(Skip::NotAsked, refresh_due_at);
             }
 
             comparisons.push(RowComparison {
@@ -207,7 +207,7 @@ fn row_state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {
         Need::Correct(_) => RowState::Wrong,
         Need::Refresh(_) => RowState::Stale,
         Need::Nothing(Skip::OtherDatapath, _) => RowState::OtherDatapath,
-        Need::Nothing(Skip::LEFT_TO_OVN, _) if row.is_none() => RowState::Unasked,
+        Need::Nothing(Skip::NotAsked, _) if row.is_none() => RowState::Unasked,
         Need::Nothing(..) if row.is_some_and(|row| row.mac == Some(mac)) => RowState::Right,
         Need::Nothing(..) => RowState::Expiring,
     }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use clap::ValueEnum;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
 use super::{
     histogram::Histogram,
@@ -10,14 +11,19 @@ use super::{
 };
 use crate::mirroring::writer::Errors;
 
-/// A counter for each value of `K`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(transparent)]
+/// A counter for each value of `K`. JSON also has those that are 0.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counts<K: Ord>(BTreeMap<K, u64>);
 
 impl<K: Ord> Default for Counts<K> {
     fn default() -> Self {
         Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Serialize + ValueEnum> Serialize for Counts<K> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(K::value_variants().iter().map(|key| (key, self.get(key))))
     }
 }
 

@@ -229,7 +229,7 @@ mod tests {
     /// seconds.
     fn backoff_starts(every_ms: u64) -> Vec<u64> {
         let mut tracker = FlapTracker::default();
-        let backoff = Settings::default().flap_backoff();
+        let backoff = Settings::default().flap_backoff;
         let mut now = Millis(0);
         let mut starts = Vec::new();
         while now.0 < 600_000 {
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn state_resets_after_one_steady_minute() {
         let mut tracker = FlapTracker::default();
-        let backoff = Settings::default().flap_backoff();
+        let backoff = Settings::default().flap_backoff;
         for at in 0..10 {
             tracker.record_move(IP, MACS, backoff, Millis(at));
         }

@@ -19,7 +19,7 @@ pub struct Settings {
     /// The backoff after the server has refused a write.
     pub retry: Retry,
     /// The backoff for mirroring a flapping MAC.
-    pub moving: Retry,
+    pub flap_backoff: Retry,
     /// Minimum age at which a correct row is refreshed. Defaults to half the follower's age
     /// threshold and is capped at three quarters of it.
     pub cooldown_ms: Option<u64>,
@@ -27,8 +27,6 @@ pub struct Settings {
     pub coalesce_ms: u64,
     /// The interval between full comparisons of all rows.
     pub compare_ms: u64,
-    /// Has no effect, and only remains for compatibility.
-    pub spread_ms: u64,
     /// Maximum number of neighbours copied to a follower, excluding next hops. Defaults to 250,000
     /// divided by the number of followers, clamped to between 100 and 4,000.
     pub neighbours: Option<usize>,
@@ -41,11 +39,10 @@ impl Default for Settings {
             in_flight: 2,
             correction_ms: 5_000,
             retry: Retry::new(100, 300_000),
-            moving: Retry::new(10_000, 60_000),
+            flap_backoff: Retry::new(10_000, 60_000),
             cooldown_ms: None,
             coalesce_ms: 100,
             compare_ms: 60_000,
-            spread_ms: 30_000,
             neighbours: None,
         }
     }
@@ -60,11 +57,6 @@ const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 const MAX_ROWS: usize = 250_000;
 
 impl Settings {
-    /// Returns the backoff for mirroring a flapping MAC.
-    pub(super) const fn flap_backoff(&self) -> Retry {
-        self.moving
-    }
-
     /// Returns the neighbour limit for the given number of followers.
     pub(super) fn neighbour_limit(&self, followers: usize) -> usize {
         let default_limit = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);

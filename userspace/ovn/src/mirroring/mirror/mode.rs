@@ -51,8 +51,6 @@ pub struct Mode {
     pub ovn_version: Option<Arc<str>>,
     /// Whether the bridge sends packet-ins.
     pub has_packet_ins: bool,
-    /// Has no effect, and only remains for compatibility.
-    pub drops_requests: bool,
 }
 
 /// The active `--mirror` mode and the reason for it, as shown by `status`.
@@ -69,20 +67,9 @@ pub struct ModeStatus {
     pub why: String,
     /// Whether the bridge sends packet-ins.
     pub packet_ins: bool,
-    /// Upper bound on the probes that OVN sends for unused copies. Only set by agents up to 0.2.0.
-    pub expected_probes: Option<usize>,
-    /// A human-readable warning about [`expected_probes`](Self::expected_probes).
-    pub warning: Option<String>,
 }
 
 impl Mode {
-    /// Returns the recipients for this mode. Both arguments are ignored, and only remain for
-    /// compatibility.
-    #[must_use]
-    pub fn recipients(&self, _rows: usize, _before: Recipients) -> Recipients {
-        self.setting.recipients(self.has_packet_ins)
-    }
-
     /// The OVN release, such as `26.03.1`.
     fn release(&self) -> Option<&str> {
         self.ovn_version.as_deref()?.trim().split('-').next()
@@ -108,15 +95,9 @@ impl Mode {
         })
     }
 
-    /// Explains the choice of `recipients` for `status`. The two counts are ignored, and only
-    /// remain for compatibility.
+    /// Explains the choice of `recipients` for `status`.
     #[must_use]
-    pub fn status(
-        &self,
-        recipients: Recipients,
-        _followers: usize,
-        _neighbours: usize,
-    ) -> ModeStatus {
+    pub fn status(&self, recipients: Recipients) -> ModeStatus {
         let effective_mode = match recipients {
             Recipients::Askers => MirrorTo::Asked,
             Recipients::All | Recipients::AskersFirst => MirrorTo::All,
@@ -134,7 +115,6 @@ impl Mode {
             in_use: effective_mode,
             why: explanation.to_owned(),
             packet_ins: self.has_packet_ins,
-            ..ModeStatus::default()
         }
     }
 }
@@ -148,14 +128,13 @@ mod tests {
             setting: MirrorTo::Auto,
             ovn_version: Some(version.into()),
             has_packet_ins: true,
-            drops_requests: false,
         }
     }
 
     #[test]
     fn auto_never_copies_eagerly_on_any_ovn_version() {
         for version in ["23.03.1-20.27.4-70.6", "26.03.1", "30.09.2", "main", ""] {
-            let recipients = auto(version).recipients(usize::MAX, Recipients::Askers);
+            let recipients = auto(version).setting.recipients(true);
             assert_eq!(recipients, Recipients::Askers, "{version}");
         }
     }
@@ -188,7 +167,7 @@ mod tests {
                 setting,
                 ..auto("26.03.1")
             };
-            let status = mode.status(setting.recipients(mode.has_packet_ins), 0, 0);
+            let status = mode.status(setting.recipients(mode.has_packet_ins));
             assert_eq!(status.why, format!("followers get copies of {copies}"));
         }
     }

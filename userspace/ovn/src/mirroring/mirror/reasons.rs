@@ -1,9 +1,12 @@
 //! The reasons for writing or skipping a row, which key the mirror's counters.
 
+use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 /// Why a row is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ValueEnum,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
     /// The router requested the neighbour in a burst, or OVN did not create the requested row.
@@ -29,15 +32,15 @@ pub enum Reason {
 }
 
 /// Why a row is not written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ValueEnum,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Skip {
     /// The row is correct and will not expire before the source's.
     Fresh,
     /// The row is correct and too recent to refresh. See `Settings::cooldown_ms`.
     Cooldown,
-    /// A refresh would not advance the timestamp. Only reported by agents up to 0.3.0.
-    Newer,
     /// The source's row has reached its age threshold and is about to be removed or refreshed.
     SourceExpiring,
     /// The source has no row for the neighbour, or the group has no source.
@@ -62,9 +65,4 @@ pub enum Skip {
     /// The write is delayed because OVN may be creating the row, the MAC is flapping or not
     /// decided yet, or the row is in backoff after being deleted, corrected or rejected.
     HeldBack,
-}
-
-impl Skip {
-    /// OVN creates and refreshes the row itself.
-    pub(super) const LEFT_TO_OVN: Self = Self::NotAsked;
 }

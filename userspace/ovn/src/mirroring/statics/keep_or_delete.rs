@@ -153,7 +153,7 @@ pub(super) fn writes_for_rule<'a>(
 /// Whether the monitored rows already contain the result of a write.
 pub(super) fn is_applied(table: &Table<PortId, StoredRow>, key: Key, write: &RowWrite) -> bool {
     match write {
-        RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => table
+        RowWrite::Insert { mac } => table
             .rows_at(key.port, key.ip)
             .any(|row| row.is_ours_with_mac(*mac)),
         RowWrite::Delete { uuid } => table

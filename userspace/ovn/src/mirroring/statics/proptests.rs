@@ -266,7 +266,7 @@ impl World {
                 "{operation:?}"
             );
             assert!(operation.port.starts_with("rtoe-"), "{operation:?}");
-            if let RowWrite::Delete { uuid } | RowWrite::Update { uuid, .. } = operation.write
+            if let RowWrite::Delete { uuid } = operation.write
                 && let Some((row, _)) = self.harness.server.rows.get(&uuid)
             {
                 assert_eq!(row.port, operation.port);

@@ -8,61 +8,27 @@ use crate::{mirroring::writer::Retry, model::masquerade::Masquerade};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Changes are written after this long without further changes.
-    pub gather_ms: u64,
+    pub debounce_ms: u64,
     /// Maximum time that a change may be delayed by batching.
-    pub most_gather_ms: u64,
+    pub max_delay_ms: u64,
     /// Maximum number of rows per transaction.
     pub chunk_rows: usize,
     /// How long to wait for the OVSDB monitor to report a commit before re-evaluating its rows. A
     /// small per-row allowance is added.
-    pub unseen_ms: u64,
+    pub report_wait_ms: u64,
     /// The backoff after the server has refused a write.
     pub retry: Retry,
     /// The gateway's masquerade addresses, whose rows are never touched.
     pub masquerade: Masquerade,
 }
 
-// The fields are released API and cannot be renamed, so these methods give them clearer names.
-impl Settings {
-    /// Sets the batching window.
-    #[must_use]
-    pub const fn with_batching(mut self, debounce_ms: u64, max_delay_ms: u64) -> Self {
-        self.gather_ms = debounce_ms;
-        self.most_gather_ms = max_delay_ms;
-        self
-    }
-
-    /// Sets how long to wait for the OVSDB monitor to report a commit.
-    #[must_use]
-    pub const fn with_report_wait_ms(mut self, wait_ms: u64) -> Self {
-        self.unseen_ms = wait_ms;
-        self
-    }
-
-    /// The quiet period after which changes are written.
-    #[must_use]
-    pub const fn debounce_ms(&self) -> u64 {
-        self.gather_ms
-    }
-
-    /// The longest that batching may delay a change.
-    pub(super) const fn max_delay_ms(&self) -> u64 {
-        self.most_gather_ms
-    }
-
-    /// How long to wait for the OVSDB monitor to report a commit.
-    pub(super) const fn report_wait_ms(&self) -> u64 {
-        self.unseen_ms
-    }
-}
-
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            gather_ms: 1_000,
-            most_gather_ms: 5_000,
+            debounce_ms: 1_000,
+            max_delay_ms: 5_000,
             chunk_rows: 5_000,
-            unseen_ms: 10_000,
+            report_wait_ms: 10_000,
             retry: Retry::new(1_000, 300_000),
             masquerade: Masquerade::default(),
         }

@@ -26,8 +26,6 @@ pub enum Reason {
     Missing,
     /// The row's MAC differs from the node's.
     WrongMac,
-    /// The row has `override_dynamic_mac` false. No longer used: such a row is not ours.
-    NoOverride,
     /// Another row holds the same address in a different format.
     Double,
     /// The address should not be bound, for example because no node owns it or a proxy answers for
@@ -45,20 +43,13 @@ pub enum Reason {
     Unmarked,
 }
 
-/// A change to one `Static_MAC_Binding` row.
+/// A change to one `Static_MAC_Binding` row. The mark in the UUID contains the MAC, so a new MAC
+/// needs a delete and an insert, in one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowWrite {
     /// A new row, with `override_dynamic_mac` true.
     Insert {
-        /// The value for the `mac` column.
-        mac: Mac,
-    },
-    /// Updates `mac` and sets `override_dynamic_mac`. No longer used: the UUID mark encodes the
-    /// MAC, so rows are deleted and reinserted in one transaction instead.
-    Update {
-        /// The row's UUID.
-        uuid: Uuid,
         /// The value for the `mac` column.
         mac: Mac,
     },
@@ -97,11 +88,6 @@ impl RowChange for RowWrite {
                 .set("mac", upper_case_mac(*mac))
                 .set("override_dynamic_mac", true)
                 .into(),
-            Self::Update { uuid, mac } => Operation::update(TABLE)
-                .by_uuid(*uuid)
-                .set("mac", mac.to_string())
-                .set("override_dynamic_mac", true)
-                .into(),
             Self::Delete { uuid } => {
                 let delete = Operation::delete(TABLE).by_uuid(*uuid);
                 match marked_mac(*uuid) {
@@ -116,7 +102,7 @@ impl RowChange for RowWrite {
     fn row(&self) -> Option<Uuid> {
         match self {
             Self::Insert { .. } => None,
-            Self::Update { uuid, .. } | Self::Delete { uuid } => Some(*uuid),
+            Self::Delete { uuid } => Some(*uuid),
         }
     }
 }

@@ -27,9 +27,7 @@ impl Writes {
     pub(super) const fn count(&mut self, write: RowWrite, reason: Reason) {
         let counter = match (write, reason) {
             _ if write.is_delete_for_replacement(reason) => return,
-            (RowWrite::Update { .. }, _) | (_, Reason::WrongMac | Reason::Unmarked) => {
-                &mut self.updated
-            }
+            (_, Reason::WrongMac | Reason::Unmarked) => &mut self.updated,
             (RowWrite::Insert { .. }, _) => &mut self.inserted,
             (RowWrite::Delete { .. }, Reason::Leaving | Reason::Gone) => &mut self.deleted_urgently,
             (RowWrite::Delete { .. }, Reason::Withdrawn) => &mut self.withdrawn,

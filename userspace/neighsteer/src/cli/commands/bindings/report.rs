@@ -91,8 +91,6 @@ pub(super) struct SourceBinding {
     pub(super) age_ms: Option<i64>,
     /// Whether `ip` is a node address. The source's rows for node addresses are not mirrored.
     pub(super) node: bool,
-    /// Always `source`. Earlier releases also had `node`.
-    pub(super) origin: &'static str,
     /// Why the row's address or MAC is never mirrored; `None` if it may be mirrored, or if `mac` is
     /// `None`.
     #[serde(rename = "refused")]
@@ -259,7 +257,6 @@ fn source_bindings(
         mac: row.mac,
         age_ms: age_ms(row, now),
         node: members.node_ips.contains(&row.ip),
-        origin: "source",
         skip_reason: row
             .mac
             .and_then(|mac| members.exclusion_reason(row.ip, mac)),

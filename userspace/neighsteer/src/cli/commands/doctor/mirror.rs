@@ -16,10 +16,7 @@ pub(super) fn check_release(report: &mut Report, mode: &Mode) {
 pub(super) fn check(report: &mut Report, mode: &Mode, model: &Model) {
     let has_packet_ins = true;
     let recipients = mode.setting.recipients(has_packet_ins);
-    // `status` ignores these counts.
-    let followers = 0;
-    let neighbours = 0;
-    let found = describe_mode(&mode.status(recipients, followers, neighbours));
+    let found = describe_mode(&mode.status(recipients));
     for group in &model.topology().groups {
         report.ok(format!("mirror on {}", group.bridge), &found);
     }

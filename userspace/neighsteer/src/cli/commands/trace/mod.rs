@@ -137,8 +137,6 @@ async fn trace(
     Ok(Report {
         bridge: group.bridge.clone(),
         in_port: names.name(in_port),
-        // Always null in JSON; kept for compatibility.
-        mark: (),
         untraced_parts: fields.unparsed_parts().to_vec(),
         frame: hex(frame),
         classifier: verdict.into(),

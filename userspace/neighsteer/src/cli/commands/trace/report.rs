@@ -19,8 +19,6 @@ const OUR_TABLES: RangeInclusive<u8> = 52..=60;
 pub(super) struct Report {
     pub(super) bridge: Arc<str>,
     pub(super) in_port: Arc<str>,
-    /// Always null. Kept for compatibility with older releases, which could steer by packet mark.
-    pub(super) mark: (),
     /// The frame, in hex.
     pub(super) frame: String,
     /// The parts of the frame that have no OpenFlow field, and so were not traced.

@@ -44,8 +44,6 @@ fn report(bytes: &[u8]) -> Report {
     Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
-        // Always null in JSON; kept for compatibility.
-        mark: (),
         untraced_parts: Fields::from_frame(bytes).unparsed_parts().to_vec(),
         frame: hex(bytes),
         classifier: verdict.into(),

@@ -97,7 +97,7 @@ impl Mirror {
     pub(super) fn record_move(&mut self, ip: IpAddr, old_mac: Mac, new_mac: Mac, now: Now) {
         let macs = [old_mac, new_mac];
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let flap_backoff = self.settings.flap_backoff();
+        let flap_backoff = self.settings.flap_backoff;
         let starts_backoff = self.flaps.record_move(ip, macs, flap_backoff, now.at);
         if starts_backoff || !is_next_hop {
             return;

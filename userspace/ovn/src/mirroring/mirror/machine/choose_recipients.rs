@@ -37,8 +37,6 @@ impl Mirror {
 
     pub(super) fn mode_status(&self) -> Option<ModeStatus> {
         let recipients = self.group.members.recipients;
-        let followers = self.group.followers.len();
-        let mode = self.mode.as_ref()?;
-        Some(mode.status(recipients, followers, self.admission.len()))
+        Some(self.mode.as_ref()?.status(recipients))
     }
 }

@@ -113,7 +113,7 @@ impl Mirror {
         let need = decide(&binding, row, router.datapath, thresholds, view.now);
 
         if !self.is_responsible_for(key, need, view) {
-            return Decision::Skip(Skip::LEFT_TO_OVN, None);
+            return Decision::Skip(Skip::NotAsked, None);
         }
         if let Need::Nothing(skip, due_wall_ms) = need {
             let retry_at = due_wall_ms.map(|due| {

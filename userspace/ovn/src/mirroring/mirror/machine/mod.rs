@@ -218,7 +218,7 @@ impl Mirror {
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
         let (excluded_neighbours, _limit) = self.excluded_count_and_limit();
 
-        // The field names are part of the released API, so some differ from the names used here.
+        // The field names are those of the JSON, so some differ from the names used here.
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),

@@ -153,7 +153,6 @@ impl World {
                 setting: MirrorTo::default(),
                 ovn_version: None,
                 has_packet_ins: true,
-                drops_requests: false,
             },
             pairs_in_use: BTreeSet::new(),
             cache: BTreeMap::new(),

@@ -134,8 +134,8 @@ impl StaticBindings {
     /// no later than the maximum delay after the first change.
     fn window_end(&self) -> Option<Millis> {
         let window = self.window?;
-        let quiet_period_end = window.last.after(self.settings.debounce_ms());
-        let latest_end = window.first.after(self.settings.max_delay_ms());
+        let quiet_period_end = window.last.after(self.settings.debounce_ms);
+        let latest_end = window.first.after(self.settings.max_delay_ms);
         Some(quiet_period_end.min(latest_end))
     }
 

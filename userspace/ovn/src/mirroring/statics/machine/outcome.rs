@@ -41,7 +41,7 @@ impl StaticBindings {
             let extra_ms = u64::try_from(row_count)
                 .unwrap_or(u64::MAX)
                 .saturating_mul(REPORT_WAIT_MS_PER_ROW);
-            now.after(self.settings.report_wait_ms().saturating_add(extra_ms))
+            now.after(self.settings.report_wait_ms.saturating_add(extra_ms))
         };
         let is_reported = |key, write: &RowWrite| is_applied(&self.table, key, write);
         let Some(committed) = self

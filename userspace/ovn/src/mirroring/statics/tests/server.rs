@@ -186,9 +186,6 @@ impl Server {
                     self.put_with_our_mark(port, &operation.ip.to_string(), mac);
                     true
                 }
-                RowWrite::Update { .. } => {
-                    panic!("{operation:?} would invalidate the ownership mark")
-                }
                 // Deletions match on our upper-case MAC, so they miss foreign rows.
                 RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };

@@ -312,7 +312,6 @@ pub(in crate::cli) fn planned_mirror_mode(config: &Config, model: &Model) -> Mod
         setting: config.mirror_to,
         ovn_version: northd_version(model.rows()).cloned(),
         has_packet_ins: true,
-        drops_requests: false,
     }
 }
 
@@ -411,7 +410,6 @@ fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<(
     }
     if let Some(mode) = &bridge.mirror {
         writeln!(output, "{name}: mirror mode {}: {}", mode.setting, mode.why)?;
-        output.lines(&format!("{name}: "), &mode.warning)?;
     }
     if bridge.neighbours_left_out > 0 {
         let left_out = bridge.neighbours_left_out;

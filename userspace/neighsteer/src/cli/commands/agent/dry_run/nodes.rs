@@ -200,7 +200,7 @@ fn describe_operation(row: &RowOperation) -> Option<String> {
         // A row from an earlier release is rewritten only to mark it as ours.
         (_, Reason::Unmarked) => format!("mark {binding}"),
         (RowWrite::Insert { mac }, Reason::Missing) => format!("insert {binding} at {mac}"),
-        (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
+        (RowWrite::Insert { mac }, _) => {
             format!("correct {binding} to {mac}")
         }
     })

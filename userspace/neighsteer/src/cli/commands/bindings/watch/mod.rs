@@ -197,8 +197,6 @@ impl Watch {
         let subject = Subject::Bridge {
             source: source.map(|source| Arc::clone(&source.port)),
             bindings: neighbours.len(),
-            // Obsolete, but part of the JSON output.
-            pinned: 0,
             follower_count: members.map_or(0, |members| members.followers.len()),
             rows: neighbours
                 .values()
@@ -248,7 +246,6 @@ impl Watch {
         Some(Subject::Neighbour {
             ip,
             mac: neighbour.mac,
-            origin: "source",
             former_mac: before
                 .map(|before| before.mac)
                 .filter(|mac| *mac != neighbour.mac),

@@ -67,8 +67,6 @@ pub(super) enum Subject {
         source: Option<Arc<str>>,
         /// The number of bindings on the source.
         bindings: usize,
-        /// Obsolete and always 0. Kept so that the JSON output stays compatible.
-        pinned: usize,
         follower_count: usize,
         /// Follower row counts by state, summed over all neighbours.
         rows: RowCounts,
@@ -83,9 +81,6 @@ pub(super) enum Subject {
         former_mac: Option<Mac>,
         /// Whether `ip` is a node address. These are not mirrored from the source.
         node: bool,
-        /// Always `"source"`, meaning that the MAC came from the source router's row. Older
-        /// releases could also print `"node"`.
-        origin: &'static str,
         followers: Followers,
     },
 }

@@ -370,7 +370,6 @@ fn records_serialise_to_json() {
         serde_json::json!({
             "time": "2023-11-14T22:13:20.005Z", "bridge": "breth0", "event": "moved",
             "ip": "172.18.0.1", "mac": OTHER_MAC, "former_mac": MAC, "node": false,
-            "origin": "source",
             "followers": {"total": 2, "right": 0, "stale": 0, "missing": 0, "expiring": 0,
                 "wrong": 2, "other_datapath": 0, "unasked": 0, "shared": 0},
         })

@@ -144,7 +144,6 @@ impl Harness {
             setting: MirrorTo::Auto,
             ovn_version: None,
             has_packet_ins: true,
-            drops_requests: false,
         });
         harness
     }
