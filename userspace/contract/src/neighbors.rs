@@ -54,6 +54,9 @@ pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
     /// Evidence of whether the neighbour is reachable, and at which MAC.
     #[serde(default)]
     pub record: Record,
+    /// The MAC that has announced the address last on the gateway VLAN.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub announced_by: Option<Mac>,
 }
 
 impl<T, Networks> Neighbor<T, Networks> {

@@ -10,7 +10,7 @@ use neighsteer_openflow::{
 };
 use serde::Serialize;
 
-use super::{TrafficKind, next_tables::action_name};
+use super::{FollowerNoFlood, TrafficKind, next_tables::action_name};
 
 /// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports
 /// it.
@@ -96,6 +96,9 @@ pub enum Finding {
         /// The port's number.
         ofport: OfPort,
     },
+    /// Followers miss frames that the bridge floods, because their ports have no-flood set.
+    #[error(transparent)]
+    FollowerNoFlood(FollowerNoFlood),
     /// A secondary localnet patch port has no-flood set.
     #[error("no-flood is set on {port} ({ofport}), the port of a secondary localnet network")]
     SecondaryNoFlood {

@@ -20,10 +20,8 @@ use super::{
     region::UNTAGGED,
 };
 
-/// Followers that miss neighbour traffic because of their no-flood flags. This is a separate type
-/// because [`Finding`](super::Finding) is part of the released API and cannot gain variants.
+/// Followers that miss neighbour traffic because of their no-flood flags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[serde(tag = "finding", rename = "follower-no-flood")]
 #[error("{}; to do: {}", self.description(), self.advice())]
 pub struct FollowerNoFlood {
     #[serde(skip)]

@@ -45,7 +45,7 @@ pub use self::{
     finding::{Diagnosis, Figures, Finding},
     inspection::{AgentMode, Evidence, Inspection},
     kernel_table::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
-    neighbor_list::{ListedClaim, ListedNeighbour, Role},
+    neighbor_list::Neighbor,
     no_carrier::{Carrier, LinkState},
     rate_limit::{MeterDrops, MeterHistory},
     tracker::{Incident, Incidents},

@@ -8,102 +8,20 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::{self, Record, Role};
 use neighsteer_ovn::model::{gateway, routes::NextHop};
-use serde::{Deserialize, Serialize};
 
 use super::Inspection;
 use crate::evidence::{Bindings, Claim, MAX_NEIGHBOURS, VlanAddress};
 
-/// An entry in the neighbour list, showing both the claims seen on the wire and what the gateway
-/// routers have learnt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedNeighbour {
-    /// The bridge.
-    pub bridge: Arc<str>,
-    /// The VLAN ID, or 0 if untagged.
-    pub vlan: u16,
-    /// The address.
-    pub address: IpAddr,
-    /// How the address relates to this node. `None` for ordinary hosts, and for roles introduced by
-    /// a newer agent.
-    #[serde(
-        default,
-        deserialize_with = "neighsteer_ovn::base::lenient::or_default"
-    )]
-    pub role: Option<Role>,
-    /// The MACs that claim the address, newest first. Empty if no frames were seen.
-    #[serde(default)]
-    pub claims: Vec<ListedClaim>,
-    /// Whether several hosts claim the address.
-    pub is_disputed: bool,
-    /// The MAC in the source router's binding for the address.
-    pub source: Option<Mac>,
-    /// The MAC in the host's neighbour table.
-    pub host: Option<Mac>,
-    /// The MAC in the Node object that lists this address.
-    pub node: Option<Mac>,
-    /// The port on which the bridge has learnt the neighbour's MAC.
-    pub port: Option<Arc<str>>,
-    /// The number of gateway routers that have the current MAC, including through the shared
-    /// lookup. The current MAC comes from the latest claim, falling back to the source's row and
-    /// then to the first available row.
-    pub routers: usize,
-    /// The number of gateway routers that have a different MAC for the address.
-    pub others: usize,
-    /// Networks whose followers have requested the address and are still waiting for a row,
-    /// formatted as `network NAME`.
-    #[serde(default)]
-    pub asked_by: Vec<Arc<str>>,
-}
-
-/// How an address relates to this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Role {
-    /// The address belongs to this node.
-    ThisNode,
-    /// The address is the next hop of a gateway router's route.
-    NextHop,
-    /// The address belongs to another node, according to its Node object or OVN's databases.
-    Node,
-}
-
-impl Role {
-    /// The name used in text output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ThisNode => "this node",
-            Self::NextHop => "next hop",
-            Self::Node => "another node",
-        }
-    }
-}
-
-/// A MAC address that claims a neighbour's address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedClaim {
-    /// The MAC address.
-    pub mac: Mac,
-    /// The port this MAC's frames arrive on, or `None` if they originate from this node.
-    pub port: Option<Arc<str>>,
-    /// The number of ARP requests and NS from this MAC.
-    pub asked: u64,
-    /// The number of unicast ARP replies and NAs from this MAC.
-    pub answered: u64,
-    /// The number of gratuitous ARP frames and unsolicited NAs from this MAC.
-    pub announced: u64,
-    /// The time of the first frame, in ms since the epoch.
-    pub first_ms: i64,
-    /// The time of the last frame, in ms since the epoch.
-    pub last_ms: i64,
-}
+/// An entry in the neighbour list, as the agent sends it.
+pub type Neighbor = neighbors::Neighbor<Arc<str>, Vec<Arc<str>>>;
 
 impl Inspection<'_> {
     /// Lists the bridge's neighbours, sorted by VLAN and address. At most 10,000 addresses are read
     /// from router rows, because a host can spoof arbitrarily many.
     #[must_use]
-    pub fn list(&self) -> Vec<ListedNeighbour> {
+    pub fn list(&self) -> Vec<Neighbor> {
         let evidence = self.evidence;
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
@@ -189,7 +107,7 @@ impl Inspection<'_> {
                 None
             };
             let claims = neighbour.iter().flat_map(|neighbour| &neighbour.claims);
-            ListedNeighbour {
+            Neighbor {
                 bridge: Arc::clone(&group.bridge),
                 vlan,
                 address,
@@ -211,14 +129,18 @@ impl Inspection<'_> {
                 } else {
                     Vec::new()
                 },
+                // `records` and the agent's monitor fill these in.
+                routers_not_read: 0,
+                record: Record::default(),
+                announced_by: None,
             }
         });
         listed.collect()
     }
 
-    fn listed_claim(&self, claim: &Claim) -> ListedClaim {
+    fn listed_claim(&self, claim: &Claim) -> neighbors::Claim<Arc<str>> {
         let [requests, replies, announcements] = claim.frames;
-        ListedClaim {
+        neighbors::Claim {
             mac: claim.mac,
             port: claim.port.clone(),
             asked: requests,

@@ -5,21 +5,17 @@ use std::net::IpAddr;
 
 use neighsteer_contract::neighbors::Record;
 
-use super::{Inspection, ListedNeighbour};
+use super::{Inspection, Neighbor};
 use crate::evidence::{Answers, BindingIndex, Destinations, DisputeKind, IpTraffic, VlanAddress};
 
 impl Inspection<'_> {
     /// Like [`list`](Self::list), but also reports when, and from which MACs, each neighbour
     /// answered ARP, NDP, TCP SYNs and pings.
     #[must_use]
-    pub fn records(
-        &self,
-        destinations: &Destinations,
-        traffic: &IpTraffic<'_>,
-    ) -> Vec<(ListedNeighbour, Record)> {
+    pub fn records(&self, destinations: &Destinations, traffic: &IpTraffic<'_>) -> Vec<Neighbor> {
         let answers = destinations.answers(self.gateway);
         let rows = self.bindings.map(crate::evidence::Bindings::index);
-        let with_record = |listed: ListedNeighbour| {
+        let with_record = |listed: Neighbor| {
             let record = self.record(
                 listed.vlan,
                 listed.address,
@@ -27,7 +23,7 @@ impl Inspection<'_> {
                 &answers,
                 traffic,
             );
-            (listed, record)
+            Neighbor { record, ..listed }
         };
         self.list().into_iter().map(with_record).collect()
     }

@@ -2,38 +2,36 @@
 
 use std::fmt;
 
+use neighsteer_contract::why::{Outcome, Step};
 use serde::Serialize;
 
 /// The result of checking one part of the round trip between a pod and a neighbour.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     /// The part of the path that was checked.
     pub part: Part,
     /// The result of the check.
     pub outcome: Outcome,
-    /// The outcome in the format used by the first release: `false` for `Wrong`, `None` for
-    /// `Unknown` and `true` otherwise.
-    #[serde(rename = "is_right")]
-    legacy_passed: Option<bool>,
     /// A human-readable description of the result.
     pub found: String,
     /// What to do, if the check did not pass.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
-/// The result of a check, ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Outcome {
-    /// Informational only.
-    Note,
-    /// The check passed.
-    Ok,
-    /// The check could not be performed.
-    Unknown,
-    /// The check failed.
-    Wrong,
+impl From<&Check> for Step<String> {
+    fn from(check: &Check) -> Self {
+        Self {
+            part: check.part.to_string(),
+            outcome: Some(check.outcome),
+            is_right: match check.outcome {
+                Outcome::Note | Outcome::Ok => Some(true),
+                Outcome::Unknown => None,
+                Outcome::Wrong => Some(false),
+            },
+            found: check.found.clone(),
+            advice: check.advice.clone(),
+        }
+    }
 }
 
 /// A part of the path from a pod to a neighbour and back.
@@ -94,11 +92,6 @@ impl Part {
         Check {
             part: self,
             outcome,
-            legacy_passed: match outcome {
-                Outcome::Note | Outcome::Ok => Some(true),
-                Outcome::Unknown => None,
-                Outcome::Wrong => Some(false),
-            },
             found: description,
             advice,
         }

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::why::Outcome;
 
 use super::{
-    Agent, Check, Egress, Evidence, OnWire, Outcome, Part, RowChange, StaticBinding, Steering,
-    changes_note, comma_separated,
+    Agent, Check, Egress, Evidence, OnWire, Part, RowChange, StaticBinding, Steering, changes_note,
+    comma_separated,
 };
 use crate::audit::{FollowerNoFlood, TrafficKind};
 

@@ -18,7 +18,7 @@ mod tests;
 
 use self::check::comma_separated;
 pub use self::{
-    check::{Check, Outcome, Part, verdict},
+    check::{Check, Part, verdict},
     neighbor::{Agent, Egress, Evidence, OnWire, ReplyPath, StaticBinding, Steering},
     route::{Route, check_route},
 };

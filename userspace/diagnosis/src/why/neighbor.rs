@@ -8,13 +8,14 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::Record;
 use neighsteer_ovn::model::{
     gateway::{FrameKind, Gateway, Learning, ReceivedFrame, Rejection},
     topology::BridgeGroup,
 };
 
 use super::{Check, Part, RowChange, comma_separated};
-use crate::{audit::FollowerNoFlood, incidents::Record};
+use crate::audit::FollowerNoFlood;
 
 /// The rows, traces and probe replies that `why` has collected for one neighbour.
 #[derive(Clone, Debug)]

@@ -27,11 +27,6 @@ pub(crate) fn for_status(status: &Status) -> Vec<Text> {
             caveats.push(format!("frames of {bridge} are not counted: {reason}"));
         }
     }
-    for (bridge, mirror) in &status.mirror {
-        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            caveats.push(format!("bridge {bridge}: {warning}"));
-        }
-    }
     for (bridge, lookup) in &status.shared_lookup {
         if &*lookup.state == "unavailable" {
             let warning = shared_lookup_warning(lookup.reason.as_deref());

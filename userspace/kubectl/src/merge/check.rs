@@ -244,9 +244,6 @@ impl NodeCheck {
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
                 ));
             }
-            for warning in bridge.mirror.iter().flat_map(|mode| &mode.warning) {
-                warn_for_bridge(warning);
-            }
         }
         let Count(skipped_count) = run.left_out;
         if skipped_count > 0 {

@@ -23,7 +23,7 @@ fn masquerade_address_is_listed_as_local() {
         .iter()
         .map(|neighbour| (neighbour.address, neighbour.role))
         .collect();
-    let own = Some(crate::incidents::Role::ThisNode);
+    let own = Some(neighsteer_contract::neighbors::Role::ThisNode);
     assert_eq!(roles, addresses.map(|address| (address, own)));
 }
 
@@ -34,6 +34,6 @@ fn duplicate_address_detection_probes_are_not_listed() {
         segment.send(ip(address), MAC_A, Some("eth1"), REQUEST);
     }
     segment.advance_periods(1);
-    let listed = segment.records.iter().map(|(listed, _)| listed.address);
+    let listed = segment.records.iter().map(|listed| listed.address);
     assert_eq!(listed.collect::<Vec<_>>(), [ip("172.18.0.9")]);
 }

@@ -88,7 +88,7 @@ struct Segment {
     node_macs: Option<BridgeBindings>,
     strategy: Option<Strategy>,
     /// How each neighbour had answered ARP, NDP, TCP SYNs and pings at the last reading.
-    records: Vec<(ListedNeighbour, Record)>,
+    records: Vec<Neighbor>,
     mode: AgentMode,
     is_local_gateway: bool,
     redirects: Vec<neighsteer_ovn::steering::redirect::Redirect>,

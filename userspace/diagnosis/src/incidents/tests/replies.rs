@@ -44,12 +44,12 @@ impl Segment {
     }
 
     pub(super) fn neighbour_record(&self, address: &str) -> &Record {
-        let (_, record) = self
+        let listed = self
             .records
             .iter()
-            .find(|(listed, _)| listed.address == ip(address))
+            .find(|listed| listed.address == ip(address))
             .unwrap();
-        record
+        &listed.record
     }
 
     pub(super) fn only_incident(&self) -> &Diagnosis {

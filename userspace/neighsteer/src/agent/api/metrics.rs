@@ -251,8 +251,7 @@ const CPU: Metric = counter(
     "The agent's user and system CPU time in seconds",
 );
 
-/// All metrics, in output order. New ones must be appended, because the released `ALL` constant is
-/// a prefix of this list.
+/// All metrics, in output order.
 pub const METRICS: &[Metric] = &[
     BUILD_INFO,
     STEERING,

@@ -9,7 +9,6 @@ use super::Driver;
 use crate::agent::{
     api::{
         agent_status::{AgentStatus, StatusInputs, node_name},
-        answers::{AnnouncedNeighbor, neighbor},
         metrics::Samples,
         named::with_node_name,
         socket::{Command, IncidentsAnswer, PauseAnswer},
@@ -46,27 +45,9 @@ impl Driver {
                     mirrors: self.mirrors.as_ref(),
                     nodes: self.nodes.as_ref(),
                 };
-                let neighbours: Vec<_> = self
+                let neighbours = self
                     .monitor
-                    .entries(view, &|bridge, path| self.healers.traffic(bridge, path))
-                    .into_iter()
-                    .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
-                    .map(|neighbor| {
-                        let group = view.topology.groups.iter().find(|group| {
-                            group.bridge == neighbor.bridge
-                                && group.gateway_vlan.unwrap_or_default() == neighbor.vlan
-                        });
-                        let announced_by = group
-                            .and_then(|group| {
-                                self.monitor.last_announcement(group, neighbor.address)
-                            })
-                            .map(|announcement| announcement.mac);
-                        AnnouncedNeighbor {
-                            neighbor,
-                            announced_by,
-                        }
-                    })
-                    .collect();
+                    .entries(view, &|bridge, path| self.healers.traffic(bridge, path));
                 serde_json::to_value(neighbours)?
             }
             Command::Incidents => serde_json::to_value(self.list_incidents())?,

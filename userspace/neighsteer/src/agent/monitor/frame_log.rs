@@ -1,7 +1,7 @@
 //! A bounded log of recent events for `neighsteer events`. It records each neighbour's first ARP
 //! and NDP frames, frames that failed validation, redirects and repairs.
 
-use std::{collections::VecDeque, ops::Deref, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
 use neighsteer_datapath::events::Event;
 use neighsteer_ovn::{
@@ -18,11 +18,11 @@ const MAX_EVENTS: usize = 2_000;
 /// A VLAN tag follows the destination and source MACs.
 const VLAN_TAG_OFFSET: usize = 12;
 
-/// A frame reported by the eBPF program, or the start or end of a redirect, in the format printed
-/// by `neighsteer events --output json`.
+/// A frame reported by the eBPF program, the start or end of a redirect, or a repair, as
+/// printed by `neighsteer events --output json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct KeptEvent {
+pub(crate) struct LoggedEvent {
     /// Sequence number, starting from 1 each time the agent starts.
     pub number: u64,
     /// The event's time, in ms since the epoch.
@@ -55,26 +55,9 @@ pub struct KeptEvent {
     /// Set for redirect events, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirect: Option<redirect::Event>,
-}
-
-/// An entry in `neighsteer events`. This wraps [`KeptEvent`], which is part of the released API and
-/// cannot gain new fields.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct LoggedEvent {
-    #[serde(flatten)]
-    pub(crate) event: KeptEvent,
     /// Set for stale MAC repairs, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) repair: Option<Repair>,
-}
-
-impl Deref for LoggedEvent {
-    type Target = KeptEvent;
-
-    fn deref(&self) -> &KeptEvent {
-        &self.event
-    }
+    pub repair: Option<Repair>,
 }
 
 /// The last [`MAX_EVENTS`] entries of `neighsteer events`.
@@ -94,7 +77,7 @@ impl EventLog {
         now: Now,
     ) {
         for event in events {
-            self.push(KeptEvent {
+            self.push(LoggedEvent {
                 at_ms: now.wall_ms_of(Millis(event.at_ns / 1_000_000)),
                 bridge: Arc::clone(bridge),
                 interface: Arc::clone(interface),
@@ -105,14 +88,14 @@ impl EventLog {
                 length: event.length,
                 lost: event.lost,
                 frame: frame_as_hex(&event),
-                ..KeptEvent::default()
+                ..LoggedEvent::default()
             });
         }
     }
 
     /// Stores the start or end of a redirect.
     pub(super) fn record_redirect(&mut self, bridge: Arc<str>, event: redirect::Event, now: Now) {
-        self.push(KeptEvent {
+        self.push(LoggedEvent {
             at_ms: now.wall_ms,
             bridge,
             kind: match event.end {
@@ -120,31 +103,28 @@ impl EventLog {
                 Some(_) => "redirect-end",
             },
             redirect: Some(event),
-            ..KeptEvent::default()
+            ..LoggedEvent::default()
         });
     }
 
     /// Stores a repair.
     pub(super) fn record_repair(&mut self, bridge: Arc<str>, repair: Repair, now: Now) {
-        let entry = self.push(KeptEvent {
+        self.push(LoggedEvent {
             at_ms: now.wall_ms,
             bridge,
             kind: "repair",
-            ..KeptEvent::default()
+            repair: Some(repair),
+            ..LoggedEvent::default()
         });
-        entry.repair = Some(repair);
     }
 
-    fn push(&mut self, mut event: KeptEvent) -> &mut LoggedEvent {
+    fn push(&mut self, mut event: LoggedEvent) {
         self.last_number += 1;
         if self.entries.len() >= MAX_EVENTS {
             self.entries.pop_front();
         }
         event.number = self.last_number;
-        self.entries.push_back_mut(LoggedEvent {
-            event,
-            repair: None,
-        })
+        self.entries.push_back(event);
     }
 
     /// The events whose sequence number is above `number`.

@@ -52,7 +52,7 @@ pub(crate) use self::incident_log::node_event;
 use self::{
     bridge::{Bridge, Rates},
     counters::millis_from_ns,
-    frame_log::{EventLog, KeptEvent},
+    frame_log::EventLog,
     incident_log::IncidentLog,
     node_checks::NodeChecks,
     poller::Poller,
@@ -447,15 +447,6 @@ impl NeighbourMonitor {
             .kernel_neighbours
             .get(&address)
             .copied()
-    }
-
-    /// Returns the stored events with a sequence number above `after`.
-    #[must_use]
-    pub fn events(&self, after: u64) -> Vec<&KeptEvent> {
-        self.events
-            .after(after)
-            .map(|logged| &logged.event)
-            .collect()
     }
 
     /// Records the start or end of a redirect in the event log.

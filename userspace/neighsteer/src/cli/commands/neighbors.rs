@@ -9,15 +9,13 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 use clap::builder::TypedValueParser as _;
 use neighsteer_common::ids::Mac;
 use neighsteer_contract::neighbors::{AddressOrMac, Claim, Role};
+use neighsteer_diagnosis::incidents::Neighbor;
 use tokio::time::timeout;
 
 use super::datapath::format_age_ms;
 use crate::{
     agent::{
-        api::{
-            answers::Neighbor,
-            socket::{Command, request_as},
-        },
+        api::socket::{Command, request_as},
         clock::Clock,
     },
     cli::{

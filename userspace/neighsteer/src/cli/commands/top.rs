@@ -14,7 +14,7 @@ use neighsteer_contract::{
     health::{Health, Kind},
     neighbors::Claim,
 };
-use neighsteer_diagnosis::incidents::Incident;
+use neighsteer_diagnosis::incidents::{Incident, Neighbor};
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
@@ -29,7 +29,6 @@ use crate::{
     agent::{
         api::{
             agent_status::AgentStatus,
-            answers::Neighbor,
             socket::{Command, request_as},
         },
         clock::Clock,

@@ -6,15 +6,11 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood` (which turns steering
-/// on), and the agent's own `no-lasting-flows` and `no-shared-lookup`.
+/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering
+/// on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
-    // These two fields exist only for the released `AgentConfig` API. Add new settings to the
-    // agent's `Config` instead.
-    no_lasting_flows: bool,
-    no_shared_lookup: bool,
 }
 
 /// The error returned when steering is enabled without network segmentation.
@@ -36,36 +32,7 @@ impl Gates {
         }
         Ok(Self {
             disable_udn_arp_ndp_flood,
-            no_lasting_flows: false,
-            no_shared_lookup: false,
         })
-    }
-
-    /// Enables or disables [lasting flows](Self::lasting_flows). They are enabled by default.
-    #[must_use]
-    pub const fn with_lasting_flows(mut self, enabled: bool) -> Self {
-        self.no_lasting_flows = !enabled;
-        self
-    }
-
-    /// Whether our flows are installed so that they survive ovnkube-node's `replace-flows`.
-    #[must_use]
-    pub const fn lasting_flows(self) -> bool {
-        !self.no_lasting_flows
-    }
-
-    /// Enables or disables the shared lookup, in which flows let the followers use the source's
-    /// bindings instead of copies. It is enabled by default.
-    #[must_use]
-    pub const fn with_shared_lookup(mut self, enabled: bool) -> Self {
-        self.no_shared_lookup = !enabled;
-        self
-    }
-
-    /// Whether `--mirror auto` may write flows to the integration bridge.
-    #[must_use]
-    pub const fn shared_lookup(self) -> bool {
-        !self.no_shared_lookup
     }
 
     /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.

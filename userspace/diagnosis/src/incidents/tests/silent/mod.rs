@@ -383,8 +383,8 @@ fn arp_and_ndp_replies_are_recorded_separately_from_ip_traffic() {
                 segment
                     .records
                     .iter()
-                    .find(|(listed, _)| listed.address == ip(neighbour))
-                    .map(|(_, record)| record.clone())
+                    .find(|listed| listed.address == ip(neighbour))
+                    .map(|listed| listed.record.clone())
                     .unwrap()
             };
             let before = record(&segment);

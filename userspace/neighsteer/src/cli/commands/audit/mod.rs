@@ -95,7 +95,6 @@ struct Report {
     /// Whether an agent holds the resolver's lease, or `None` if the bridge has no resolver flows.
     /// A missing lease is not a finding, since the bridge is still configured correctly.
     resolver_lease: Option<bool>,
-    no_flood: Option<FollowerNoFlood>,
     node_faults: Vec<Fault>,
     /// A note if not all followers were traced.
     untraced_note: Option<String>,
@@ -114,8 +113,6 @@ enum AnyFinding<'a> {
     #[error("{0}")]
     Node(&'a Fault),
     #[error("{0}")]
-    NoFlood(&'a FollowerNoFlood),
-    #[error("{0}")]
     Bridge(&'a audit::Finding),
 }
 
@@ -126,7 +123,6 @@ impl From<BridgeAudit> for Report {
             verdict: verdict(&audit, None, &[]),
             audit,
             resolver_lease: None,
-            no_flood: None,
             node_faults: Vec::new(),
             untraced_note: None,
             floods_by_design: false,
@@ -142,7 +138,6 @@ impl Report {
             .iter()
             .map(AnyFinding::Node)
             .chain(bridge_findings)
-            .chain(self.no_flood.iter().map(AnyFinding::NoFlood))
             .collect()
     }
 
@@ -302,9 +297,7 @@ fn has_only_expected_findings(report: &Report) -> bool {
                 audit::Finding::NotSteered | audit::Finding::FanOut(_)
             )
     };
-    report.no_flood.is_none()
-        && report.node_faults.is_empty()
-        && audit.findings.iter().all(is_expected)
+    report.node_faults.is_empty() && audit.findings.iter().all(is_expected)
 }
 
 /// Whether the bridge is steered and the only findings are fan-out of unicast ARP sent from inside
@@ -439,15 +432,18 @@ async fn audit_once(
             && audit::needs_floods(&installed)
             && audit.lookups.iter().any(is_flooded);
         let resolver_lease = audit::resolver_lease(&installed);
+        let verdict = verdict(
+            &audit,
+            Some((&bridge_state, &traces)),
+            &service_request_costs,
+        );
+        audit
+            .findings
+            .extend(no_flood.map(audit::Finding::FollowerNoFlood));
         reports.push(Report {
-            verdict: verdict(
-                &audit,
-                Some((&bridge_state, &traces)),
-                &service_request_costs,
-            ),
+            verdict,
             audit,
             resolver_lease,
-            no_flood,
             has_only_service_fan_out: has_only_service_fan_out && node_faults.is_empty(),
             node_faults,
             untraced_note: traces.untraced_followers(group),

@@ -21,6 +21,7 @@ use std::{
 };
 
 pub use args::BindingsArgs;
+use neighsteer_diagnosis::incidents::Neighbor;
 use neighsteer_ovn::{
     mirroring::mirror::{BindingRow, GroupMembers, RowState},
     steering::plan::is_steering,
@@ -33,7 +34,7 @@ pub use watch::{Record, Watch};
 use self::{not_mirrored::MirrorExclusions, report::Difference};
 use super::audit::select_groups;
 use crate::{
-    agent::api::{agent_status::AgentStatus, answers::Neighbor, socket::Command},
+    agent::api::{agent_status::AgentStatus, socket::Command},
     cli::{
         client::{node_checks::controller_fault, source::Source as DataSource},
         output::{Finding, print::Output},

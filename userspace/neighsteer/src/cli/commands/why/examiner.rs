@@ -8,12 +8,13 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::why::Outcome;
 use neighsteer_diagnosis::{
     audit::{FollowerNoFlood, PortNames},
     evidence::BindingTable,
     why::{
-        Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
-        Steering, verdict,
+        Check, Egress, Evidence, OnWire, Part, ReplyPath, RouterMacs, StaticBinding, Steering,
+        verdict,
     },
 };
 use neighsteer_openflow::unixctl::FdbEntry;

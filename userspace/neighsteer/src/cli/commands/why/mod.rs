@@ -28,9 +28,9 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use neighsteer_contract::why::Why;
+use neighsteer_contract::why::{Outcome, Why};
 use neighsteer_diagnosis::why::{
-    Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_answers, check_route,
+    Check, CheckedPath, Hop, OnWire, Part, changes_note, check_answers, check_route,
     explain_dead_next_hop, verdict,
 };
 use neighsteer_ovn::model::gateway::{Gateway, Path, network_name};
@@ -41,10 +41,7 @@ use tokio::{
 
 use self::{examiner::Examiner, question::Query};
 use crate::{
-    agent::api::{
-        answers::{why_outcome, why_step},
-        http::why::WhyRequest,
-    },
+    agent::api::http::why::WhyRequest,
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
@@ -317,8 +314,8 @@ impl Report {
             network: Some(self.network.clone()),
             router: self.router.to_string(),
             address: self.address,
-            verdict: Some(why_outcome(self.verdict)),
-            steps: self.steps.iter().map(why_step).collect(),
+            verdict: Some(self.verdict),
+            steps: self.steps.iter().map(Into::into).collect(),
         }
     }
 

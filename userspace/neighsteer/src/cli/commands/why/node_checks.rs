@@ -7,10 +7,11 @@
 use std::net::IpAddr;
 
 use anyhow::anyhow;
+use neighsteer_contract::why::Outcome;
 use neighsteer_diagnosis::{
     incidents::Cause,
     node_checks::{Fault, port_faults},
-    why::{Check, Outcome, Part},
+    why::{Check, Part},
 };
 use neighsteer_ovn::model::topology::{SkipReason, Topology};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_diagnosis::{evidence::BindingTable, why::check_route};
+use neighsteer_diagnosis::{evidence::BindingTable, incidents::Neighbor, why::check_route};
 use neighsteer_openflow::unixctl::FdbEntry;
 use neighsteer_ovn::{
     model::{
@@ -25,10 +25,7 @@ use super::{
 };
 use crate::{
     agent::{
-        api::{
-            answers::Neighbor,
-            socket::{Command, IncidentsAnswer},
-        },
+        api::socket::{Command, IncidentsAnswer},
         model::Model,
         monitor::resubmits::flow as trace_input,
     },

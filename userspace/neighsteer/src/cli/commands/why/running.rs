@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::Record;
 use neighsteer_diagnosis::{
-    incidents::Record,
+    incidents::Neighbor,
     why::{Agent, Check, CheckedPath, Part},
 };
 use neighsteer_ovn::{
@@ -18,7 +19,6 @@ use crate::{
     agent::{
         api::{
             agent_status::AgentStatus,
-            answers::Neighbor,
             socket::{Command, IncidentsAnswer, send},
         },
         messages::{Message, Probe},
