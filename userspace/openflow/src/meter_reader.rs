@@ -50,3 +50,13 @@ impl MeterReader {
         Ok(meters.flatten().collect())
     }
 }
+
+impl Switch {
+    /// Returns statistics for each meter on a bridge.
+    ///
+    /// # Errors
+    /// Fails if the bridge is unreachable or rejects a request.
+    pub async fn meters(&self, bridge: &str) -> Result<Vec<Meter>, SwitchError> {
+        MeterReader::default().read(self, bridge).await
+    }
+}

@@ -14,13 +14,12 @@ use neighsteer_common::ids::{Mac, OfPort};
 
 use crate::{
     changes::FlowChanges,
-    description::{Meter, PortDescription},
+    description::PortDescription,
     error::SwitchError,
     flow::{Action, Flow, InstalledFlow},
     ids::Cookie,
     lasting::{self, HardTimeout, Tci, Timeouts},
     matching::Match,
-    meter_reader::MeterReader,
     packet_in_rate::PACKET_IN_RATE,
     session::{Rejection, Session},
     wire::{Message, Request, Version},
@@ -186,14 +185,6 @@ impl Switch {
             Some(Rejection { error, .. }) => Err(session.rejection_error("a frame", &error)),
             None => Ok(()),
         }
-    }
-
-    /// Returns statistics for each meter on a bridge.
-    ///
-    /// # Errors
-    /// Fails if the bridge is unreachable or rejects a request.
-    pub async fn meters(&self, bridge: &str) -> Result<Vec<Meter>, SwitchError> {
-        MeterReader::default().read(self, bridge).await
     }
 
     /// Deletes, then adds flows, in one atomic bundle. A deletion needs the exact cookie, table,

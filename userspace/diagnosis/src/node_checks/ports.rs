@@ -28,7 +28,6 @@ use neighsteer_ovn::{
 use super::{
     Fault, Subject,
     fault::{Certainty, format_networks, network_names},
-    probes::ALWAYS_TRACED_ROUTERS,
 };
 use crate::incidents::Cause;
 
@@ -37,6 +36,8 @@ const OMITTED_PORT_EFFECT: &str =
 const RESTART_ADVICE: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
+/// The first two routers, the source and one follower, are always traced.
+pub(super) const ALWAYS_TRACED_ROUTERS: usize = 2;
 /// How many followers have their flows dumped in each round.
 pub(super) const FOLLOWERS_PER_ROUND: usize = 8;
 /// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP

@@ -20,11 +20,9 @@ use neighsteer_ovn::{
     steering::plan::MANAGER_COOKIE,
 };
 
-use super::changes::is_for_data;
+use super::{changes::is_for_data, ports::ALWAYS_TRACED_ROUTERS};
 use crate::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes};
 
-/// The first two routers, the source and one follower, are always traced.
-pub(super) const ALWAYS_TRACED_ROUTERS: usize = 2;
 /// Maximum number of extra followers to trace because a foreign flow matches their port.
 const MAX_SUSPECTS: usize = 4;
 

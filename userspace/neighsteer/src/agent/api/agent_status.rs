@@ -8,7 +8,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use neighsteer_common::ids::Mac;
@@ -51,6 +51,12 @@ use crate::agent::{
     static_str::{self, StaticStr},
     steering::{BridgeSteering, Statuses, lasting::Lasting},
 };
+
+/// Returns the reason for each configured address on which the agent does not listen.
+pub(super) fn listen_errors() -> MutexGuard<'static, BTreeMap<SocketAddr, String>> {
+    static ERRORS: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
+    ERRORS.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The agent's status in its wire format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -179,7 +185,7 @@ impl AgentStatus {
             pid: std::process::id(),
             reload_error,
             settings,
-            listen_errors: super::http::listen_errors().clone(),
+            listen_errors: listen_errors().clone(),
             ..Self::default()
         }
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod agent_status;
 pub(crate) mod answers;
+pub(crate) mod finding;
 pub(crate) mod health;
 pub(crate) mod http;
 pub mod metrics;

@@ -7,8 +7,8 @@ use neighsteer_contract::{
 };
 use neighsteer_ovn::{mirroring::shared_lookup::State, resolving::scans::RATE};
 
-use super::{agent_status::AgentStatus, health::Finding};
-use crate::agent::healing;
+use super::agent_status::AgentStatus;
+use crate::agent::{api::finding::Finding, healing};
 
 fn warning(text: impl Into<String>) -> Finding {
     Finding::new(Kind::Warning, text)

@@ -40,7 +40,7 @@ use self::{
     why::{PassiveWhy, WhyHandler},
 };
 use super::{
-    agent_status::AgentStatus,
+    agent_status::{AgentStatus, listen_errors},
     named::with_node_field,
     socket::{Caller, Command, Control},
 };
@@ -141,12 +141,6 @@ pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
             )
         });
     }
-}
-
-/// Returns the reason for each configured address on which the agent does not listen.
-pub(super) fn listen_errors() -> MutexGuard<'static, BTreeMap<SocketAddr, String>> {
-    static ERRORS: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
-    ERRORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, server: Arc<Server>) {

@@ -10,7 +10,7 @@ use super::report::Report;
 use crate::{
     agent::{
         api::{
-            agent_status::AgentStatus, health::Finding, problems::healing_problem,
+            agent_status::AgentStatus, finding::Finding, problems::healing_problem,
             socket::ControlError,
         },
         errors::format_error_chain,

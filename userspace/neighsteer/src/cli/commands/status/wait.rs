@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     agent::api::{
         agent_status::AgentStatus,
-        health::Finding,
+        finding::Finding,
         socket::{Command, ControlError, request_as},
         warnings::settings_warnings,
     },
