@@ -23,4 +23,4 @@ pub mod steering;
 pub(crate) mod tasks;
 mod write_rate;
 
-pub(crate) use driver::run_with;
+pub(crate) use driver::run;

@@ -24,7 +24,7 @@ use neighsteer_datapath::netlink::LinkWatch;
 use neighsteer_ovn::{model::routes::Routing, steering::stand_down::OperatingState};
 use neighsteer_ovsdb::value::Uuid;
 use neighsteer_sources::kubernetes::Reporter;
-pub(crate) use start::run_with;
+pub(crate) use start::run;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval, sleep_until},

@@ -9,7 +9,6 @@ use std::{
 
 use anyhow::Context as _;
 use neighsteer_datapath::netlink::LinkWatch;
-use neighsteer_openflow::switch::Switch;
 use neighsteer_ovn::{model::routes::Routing, steering::plan::Install};
 use neighsteer_sources::kubernetes::EgressIpReader;
 use tokio::{sync::watch, time::sleep};
@@ -61,19 +60,21 @@ struct LoadedNode {
     model: Model,
     routing: Routing,
     attachments: Attachments,
+    dpu_host: Option<HostSide>,
     link_watch: Option<LinkWatch>,
     /// Static bindings left by earlier runs.
     inherited: InheritedRows,
+    manages_static_rows: bool,
 }
 
 /// Loads the databases, builds the topology and attaches the eBPF programs.
 async fn load_node(
     config: &Config,
     state: &StateFile,
-    switch: &Switch,
-    mut dpu_host: Option<&mut HostSide>,
     manages_static_rows: bool,
 ) -> anyhow::Result<LoadedNode> {
+    let switch = config.switch();
+    let mut dpu_host = HostSide::from_config(&config.connection.host);
     let link_watch = match &mut dpu_host {
         Some(host) => Some(host::watch_links(host).await?),
         None => None,
@@ -88,7 +89,7 @@ async fn load_node(
         model.apply(&batch.changes);
         routing.apply(&batch.changes);
     }
-    representors::read_and_rebuild(&mut model, dpu_host).await?;
+    representors::read_and_rebuild(&mut model, dpu_host.as_mut()).await?;
     host_ports::read_missing(&mut model, switch.rundir()).await;
     if let Err(error) = model.check_bridges() {
         tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
@@ -96,7 +97,7 @@ async fn load_node(
 
     let inherited = nodes::find_inherited_rows(config, &model, state).await;
     // `--flows complete` cannot be used on a bridge that OVN-Kubernetes manages.
-    reject_complete_flows_on_managed_bridges(&model, config, switch).await?;
+    reject_complete_flows_on_managed_bridges(&model, config, &switch).await?;
     warn_if_cannot_drop(&model, config);
     let mut attachments = Attachments::from_config(config);
     attachments.set_topology(model.topology());
@@ -106,7 +107,9 @@ async fn load_node(
         model,
         routing,
         attachments,
+        dpu_host,
         link_watch,
+        manages_static_rows: manages_static_rows || !inherited.ports.is_empty(),
         inherited,
     })
 }
@@ -131,7 +134,7 @@ fn initial_statuses(databases: &Databases) -> BTreeMap<&'static str, DatabaseSta
 ///
 /// # Errors
 /// If the agent fails to start or a background task exits.
-pub(crate) async fn run_with(
+pub(crate) async fn run(
     config: Config,
     why_handler: PassiveWhy,
     shutdown: impl Future<Output = ()>,
@@ -160,50 +163,86 @@ pub(crate) async fn run_with(
         || config.nodes.keep_rows
         || config.gates.steering()
         || !state.static_ports().is_empty();
-    let mut dpu_host = HostSide::from_config(host_config);
     http::start(&config, why_handler, &mut control);
     systemd::ready();
 
-    let switch = config.switch();
-    let loading = load_node(
-        &config,
-        &state,
-        &switch,
-        dpu_host.as_mut(),
-        manages_static_rows,
-    );
-
+    let loading = load_node(&config, &state, manages_static_rows);
     let mut is_stopping = false;
     let abort_startup = async {
         shutdown.as_mut().await;
         is_stopping = true;
-        // The previous agent may have left no-flood flags, and fallback flows that keep followers
-        // reachable despite them. Removing both requires the topology, so give startup some time.
-        let mut bridges = state.state().bridges.into_values();
-        if !has_successor() && bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
-            tracing::info!("finishing startup in order to remove the previous agent's flags");
-            sleep(STARTUP_GRACE_PERIOD).await;
-            // Only reached if startup did not finish in time.
-            tracing::warn!(
-                "no-flood flags and fallback flows were left in place; `neighsteer cleanup` removes them"
-            );
+        if !has_successor() {
+            delay_stop_for_inherited_flags(&state).await;
         }
     };
     // Keep responding to health probes and signals during startup.
-    let LoadedNode {
-        databases,
-        model,
-        routing,
-        attachments,
-        link_watch,
-        inherited,
-    } = tokio::select! {
+    let node = tokio::select! {
         loaded = loading => loaded?,
         () = abort_startup => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
     };
 
+    let (mut driver, steering_failed) = start_driver(config, control, state, node)?;
+    if driver.state.paused() {
+        commands::log_paused();
+    }
+    driver.update_datapath_conditions();
+    driver.on_groups_changed();
+    driver.exclude_shared_blocks();
+    // If the signal arrived during startup, its future has completed and must not be polled again.
+    let shutdown = async {
+        if !is_stopping {
+            shutdown.await;
+        }
+    };
+    driver.run_event_loop(shutdown, steering_failed).await?;
+
+    if !has_successor() {
+        // At this point the steering thread has exited, but we still hold the node lock.
+        let desired = Arc::clone(&driver.desired.borrow());
+        let switch = driver.config.switch();
+        tokio::join!(
+            release_bridges(&desired, &switch, &driver.state),
+            driver.lookup.continue_without_mirror()
+        );
+    }
+    Ok(())
+}
+
+/// Lets startup continue after a signal, if the previous agent has left no-flood flags. Fallback
+/// flows keep the followers reachable despite them, and removing both requires the topology.
+async fn delay_stop_for_inherited_flags(state: &StateFile) {
+    let mut bridges = state.state().bridges.into_values();
+    if bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
+        tracing::info!("finishing startup in order to remove the previous agent's flags");
+        sleep(STARTUP_GRACE_PERIOD).await;
+        // Only reached if startup did not finish in time.
+        tracing::warn!(
+            "no-flood flags and fallback flows were left in place; `neighsteer cleanup` removes them"
+        );
+    }
+}
+
+/// Starts the agent's components. The future completes if the steering thread fails.
+fn start_driver(
+    config: Config,
+    control: Control,
+    state: StateFile,
+    node: LoadedNode,
+) -> anyhow::Result<(Driver, impl Future<Output = anyhow::Error>)> {
+    let LoadedNode {
+        databases,
+        model,
+        routing,
+        attachments,
+        dpu_host,
+        link_watch,
+        inherited,
+        manages_static_rows,
+    } = node;
+
     // Start the components that write to the switch.
+    let switch = config.switch();
     let clock = Clock::start();
     let resolvers = Resolvers::start(&switch).context("cannot start the resolver's thread")?;
     let redirector = Redirector::new(&switch, clock.clone());
@@ -236,21 +275,12 @@ pub(crate) async fn run_with(
     let steering_failed = thread.supervise(task.run_and_report(behaviours_sender));
 
     // Set up the mirrors, the monitor and the static bindings.
-    let mirrors = if config.gates.steering() {
-        let client = databases.southbound.client.clone();
-        let lock = client.lock(lock_name("mirror", &databases.chassis))?;
-        let mut mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
-        mirrors.ipv4_only = dpu_host.is_some();
-        Some(mirrors)
-    } else {
-        None
-    };
+    let mirrors = start_mirrors(&config, &databases, &clock, dpu_host.is_some())?;
     let monitor = NeighbourMonitor::from_config(&config, clock.clone());
     let event_reporter = match &config.nodes.source {
         Some(source) => neighsteer_sources::reporter(source)?,
         None => None,
     };
-    let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();
     let nodes = if manages_static_rows {
         Some(NodeBindings::start(
             &config, &databases, &state, clock, inherited,
@@ -260,9 +290,9 @@ pub(crate) async fn run_with(
     };
 
     let database_statuses = initial_statuses(&databases);
-    let mut driver = Driver {
+    let driver = Driver {
         lookup,
-        host_ports: HostPortWatch::start(&model, ovs_run_directory),
+        host_ports: HostPortWatch::start(&model, &config.connection.ovs_run_directory),
         scans: ScanLimiter::start(&config, &databases.chassis),
         config,
         databases,
@@ -293,29 +323,22 @@ pub(crate) async fn run_with(
         health_checks: HealthChecks::new(),
         suspended: SuspendedBridges::new(),
     };
+    Ok((driver, steering_failed))
+}
 
-    if driver.state.paused() {
-        commands::log_paused();
+/// Requests the southbound lock and creates the mirrors. Returns `None` if steering is off.
+fn start_mirrors(
+    config: &Config,
+    databases: &Databases,
+    clock: &Clock,
+    is_dpu: bool,
+) -> anyhow::Result<Option<Mirrors>> {
+    if !config.gates.steering() {
+        return Ok(None);
     }
-    driver.update_datapath_conditions();
-    driver.on_groups_changed();
-    driver.exclude_shared_blocks();
-    // If the signal arrived during startup, its future has completed and must not be polled again.
-    let shutdown = async {
-        if !is_stopping {
-            shutdown.await;
-        }
-    };
-    driver.run_event_loop(shutdown, steering_failed).await?;
-
-    if !has_successor() {
-        // At this point the steering thread has exited, but we still hold the node lock.
-        let desired = Arc::clone(&driver.desired.borrow());
-        let switch = driver.config.switch();
-        tokio::join!(
-            release_bridges(&desired, &switch, &driver.state),
-            driver.lookup.continue_without_mirror()
-        );
-    }
-    Ok(())
+    let client = databases.southbound.client.clone();
+    let lock = client.lock(lock_name("mirror", &databases.chassis))?;
+    let mut mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
+    mirrors.ipv4_only = is_dpu;
+    Ok(Some(mirrors))
 }

@@ -76,7 +76,7 @@ pub(super) async fn run(
     // `why::run_passive` is the handler for the HTTP endpoint `/why`.
     let run_agent = async {
         if !waits_for_lock {
-            return agent::run_with(config, why::run_passive, stop, has_successor).await;
+            return agent::run(config, why::run_passive, stop, has_successor).await;
         }
 
         // Wait for the node lock, then run until a signal arrives or a new agent requests the lock.
@@ -108,7 +108,7 @@ pub(super) async fn run(
                     }
                 }
             };
-            let agent_run = agent::run_with(
+            let agent_run = agent::run(
                 config.clone(),
                 why::run_passive,
                 stop_or_handover,
