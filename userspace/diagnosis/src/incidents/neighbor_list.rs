@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_common::ids::Mac;
 use neighsteer_contract::neighbors::{self, Record, Role};
 use neighsteer_ovn::model::{gateway, routes::NextHop};
 

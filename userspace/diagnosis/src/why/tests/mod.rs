@@ -6,6 +6,7 @@ mod routes;
 use std::{net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::why::Outcome;
 use neighsteer_ovn::{
     fixtures::Recorded,
     model::gateway::{FrameKind, Gateway, ReceivedFrame},

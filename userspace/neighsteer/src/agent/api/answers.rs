@@ -1,14 +1,10 @@
 //! Converts the mirror's mode and a bridge's audit into the types of `neighsteer-contract`, which
 //! the plugin reads.
 
-use std::{fmt::Display, sync::Arc};
+use std::fmt::Display;
 
-use neighsteer_contract::{audit, lists::TruncatedList, neighbors, status, why, why::Outcome};
-use neighsteer_diagnosis::{
-    audit::BridgeAudit,
-    incidents::{ListedNeighbour, Role},
-    why::Check,
-};
+use neighsteer_contract::{audit, lists::TruncatedList, status};
+use neighsteer_diagnosis::audit::BridgeAudit;
 use neighsteer_ovn::mirroring::mirror::ModeStatus;
 use serde::Serialize;
 use serde_json::Value;

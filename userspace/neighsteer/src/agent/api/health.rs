@@ -1,6 +1,6 @@
 //! Judges the node once, for `status`, `doctor`, `top`, the page and the plugin.
 
-use neighsteer_contract::health::{Health, Item, Kind, TO_DO};
+use neighsteer_contract::health::{Health, Kind, TO_DO};
 use neighsteer_diagnosis::incidents::{Cause, Incident};
 use serde_json::Value;
 

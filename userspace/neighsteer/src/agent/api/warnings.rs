@@ -72,7 +72,6 @@ pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {
             )));
         }
     }
-    for (bridge, mirror) in &status.mirror {}
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
         if lookup.state == State::Unavailable {
             let text = shared_lookup_warning(lookup.reason.as_deref());

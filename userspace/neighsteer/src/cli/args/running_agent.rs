@@ -11,10 +11,7 @@ use clap::{ArgMatches, Command, parser::ValueSource};
 
 use super::{config_file::ConfigFile, gates};
 use crate::agent::{
-    api::{
-        agent_status::AgentStatus,
-        socket::{self, ControlError},
-    },
+    api::socket::{self},
     messages::{Message, Settings},
 };
 

@@ -55,11 +55,6 @@ impl Admission {
             .copied()
     }
 
-    /// How many neighbours are admitted.
-    pub(super) fn len(&self) -> usize {
-        self.admitted.len()
-    }
-
     /// How many neighbours are not mirrored because of the limit `max`.
     pub(super) fn waiting_count(&self) -> usize {
         self.waiting.len()
