@@ -17,35 +17,18 @@ pub struct Sender {
     /// The MAC address that a receiver learns for `address`.
     pub mac: [u8; 6],
     /// Whether the frame is a request, a reply or an announcement.
-    pub act: MessageRole,
+    pub role: MessageRole,
 }
 
 /// The role of an ARP or NDP frame: request, reply or announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageRole {
     /// An ARP request, or a Neighbor or Router Solicitation.
-    Asks,
+    Request,
     /// A unicast ARP reply, NA or RA.
-    Answers,
+    Reply,
     /// A gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA.
-    Announces,
-}
-
-impl MessageRole {
-    /// An ARP request, or a Neighbor or Router Solicitation.
-    pub const REQUEST: Self = Self::Asks;
-    /// A unicast ARP reply, NA or RA.
-    pub const REPLY: Self = Self::Answers;
-    /// A gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA.
-    pub const ANNOUNCEMENT: Self = Self::Announces;
-}
-
-impl Sender {
-    /// Whether the frame is a request, a reply or an announcement.
-    #[must_use]
-    pub const fn role(&self) -> MessageRole {
-        self.act
-    }
+    Announcement,
 }
 
 impl ParsedHeaders {
@@ -94,13 +77,13 @@ impl ParsedHeaders {
             Kind::ArpRequest
             | Kind::ArpProbe
             | Kind::NeighborSolicitation
-            | Kind::RouterSolicitation => MessageRole::Asks,
-            Kind::ArpAnnouncement => MessageRole::Announces,
+            | Kind::RouterSolicitation => MessageRole::Request,
+            Kind::ArpAnnouncement => MessageRole::Announcement,
             Kind::ArpReply | Kind::NeighborAdvertisement | Kind::RouterAdvertisement => {
                 if is_multicast {
-                    MessageRole::Announces
+                    MessageRole::Announcement
                 } else {
-                    MessageRole::Answers
+                    MessageRole::Reply
                 }
             }
             Kind::NotNeighbour | Kind::ArpOther | Kind::Redirect => return None,
@@ -111,11 +94,7 @@ impl ParsedHeaders {
         let (fixed_len, option_type) = match self.kind {
             Kind::ArpRequest | Kind::ArpReply | Kind::ArpProbe | Kind::ArpAnnouncement => {
                 let (address, mac) = self.arp_sender(frame)?;
-                return Some(Sender {
-                    address,
-                    mac,
-                    act: role,
-                });
+                return Some(Sender { address, mac, role });
             }
             Kind::NeighborAdvertisement => (wire::NDP_ADVERTISEMENT, wire::NDP_TARGET_LINK_LAYER),
             Kind::NeighborSolicitation => (wire::NDP_SOLICITATION, wire::NDP_SOURCE_LINK_LAYER),
@@ -130,11 +109,7 @@ impl ParsedHeaders {
         };
         let address = reject_ipv4_mapped(frame.load_computed(address_offset)?)?;
         let mac = link_layer_address(frame, self.message_offset + fixed_len, option_type)?;
-        Some(Sender {
-            address,
-            mac,
-            act: role,
-        })
+        Some(Sender { address, mac, role })
     }
 
     /// Whether the frame is an NA without the Override flag, as a proxy sends (RFC 4861, 7.2.8).

@@ -142,29 +142,29 @@ pub fn count_sender(
         proxied: u8::from(is_proxied),
         reserved: [0; 2],
     };
-    // `sender.act` is the role of the frame: request, reply or announcement.
+    // `sender.role` is the role of the frame: request, reply or announcement.
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {
         // SAFETY: map values remain valid while the program runs. Atomic add is unavailable on this
         // target, so an increment may be lost if two CPUs race on the same sender.
         unsafe {
-            (*counts).asked += u64::from(matches!(sender.act, MessageRole::Asks));
-            (*counts).answered += u64::from(matches!(sender.act, MessageRole::Answers));
-            (*counts).announced += u64::from(matches!(sender.act, MessageRole::Announces));
+            (*counts).asked += u64::from(matches!(sender.role, MessageRole::Request));
+            (*counts).answered += u64::from(matches!(sender.role, MessageRole::Reply));
+            (*counts).announced += u64::from(matches!(sender.role, MessageRole::Announcement));
             (*counts).last_seen_ns = now;
-            if matches!(sender.act, MessageRole::Answers) {
+            if matches!(sender.role, MessageRole::Reply) {
                 (*counts).last_answer_ns = now;
             }
         }
         return false;
     }
     let new_entry = NeighbourCounts {
-        asked: u64::from(matches!(sender.act, MessageRole::Asks)),
-        answered: u64::from(matches!(sender.act, MessageRole::Answers)),
-        announced: u64::from(matches!(sender.act, MessageRole::Announces)),
+        asked: u64::from(matches!(sender.role, MessageRole::Request)),
+        answered: u64::from(matches!(sender.role, MessageRole::Reply)),
+        announced: u64::from(matches!(sender.role, MessageRole::Announcement)),
         first_seen_ns: now,
         last_seen_ns: now,
         // `now` for a reply, otherwise 0.
-        last_answer_ns: u64::from(matches!(sender.act, MessageRole::Answers)) * now,
+        last_answer_ns: u64::from(matches!(sender.role, MessageRole::Reply)) * now,
     };
     // This fails if another CPU inserted the entry after our lookup.
     NEIGHBOURS

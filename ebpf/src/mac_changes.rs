@@ -85,9 +85,9 @@ pub fn note_sender<C: Context>(
     // Skip a MAC that has already been reported.
     let key = AddressKey { address, vlan };
     let mac = mac_number(sender.mac);
-    let flagged_mac = match sender.act {
-        MessageRole::Announces => mac | ANNOUNCED,
-        MessageRole::Asks | MessageRole::Answers => mac,
+    let flagged_mac = match sender.role {
+        MessageRole::Announcement => mac | ANNOUNCED,
+        MessageRole::Request | MessageRole::Reply => mac,
     };
     let last = LAST_MACS.get_ptr_mut(key);
     // SAFETY: the map's values stay in memory while the program runs, and have the size and

@@ -245,11 +245,9 @@ pub fn note_reply<F: Frame>(scratch: Scratch, frame: &F) -> Option<()> {
     // SAFETY: map values remain valid while the program runs.
     let probed_mac = unsafe { *PROBED.get_ptr_mut(sender.address)? };
     let headers = scratch.headers()?;
-    let kind = match (scratch.verdict()?.kind, sender.act) {
-        (_, MessageRole::Answers) if headers.lacks_override(frame) => {
-            Report::REPLY_WITHOUT_OVERRIDE
-        }
-        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
+    let kind = match (scratch.verdict()?.kind, sender.role) {
+        (_, MessageRole::Reply) if headers.lacks_override(frame) => Report::REPLY_WITHOUT_OVERRIDE,
+        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Reply) => Report::REPLY,
         (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
         _ if is_node_address(headers.target_bytes(frame)?) => Report::REQUEST_FOR_NODE,
         _ => return None,

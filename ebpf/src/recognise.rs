@@ -67,10 +67,10 @@ impl Scratch {
     #[inline(always)]
     pub fn set_sender(self, sender: &Sender) {
         let [high, low] = address(sender.address);
-        let role = match sender.act {
-            MessageRole::Asks => 0,
-            MessageRole::Answers => 1,
-            MessageRole::Announces => 2,
+        let role = match sender.role {
+            MessageRole::Request => 0,
+            MessageRole::Reply => 1,
+            MessageRole::Announcement => 2,
         };
         self.set(Word::AddressHigh, high);
         self.set(Word::AddressLow, low);
@@ -87,10 +87,10 @@ impl Scratch {
         Sender {
             address: address.to_le_bytes(),
             mac,
-            act: match role {
-                0 => MessageRole::Asks,
-                1 => MessageRole::Answers,
-                _ => MessageRole::Announces,
+            role: match role {
+                0 => MessageRole::Request,
+                1 => MessageRole::Reply,
+                _ => MessageRole::Announcement,
             },
         }
     }

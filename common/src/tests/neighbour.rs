@@ -73,7 +73,7 @@ fn sender_matches_what_receiver_would_learn() {
     };
     let reply = sender_of(&frame(UNTAGGED, ARP_TYPE, &arp_reply())).unwrap();
     assert_eq!(reply.mac, SENDER);
-    assert_eq!(reply.role(), MessageRole::REPLY);
+    assert_eq!(reply.role, MessageRole::Reply);
     assert_eq!(reply.address[10..], [0xff, 0xff, 172, 18, 0, 1]);
 
     // A link-layer address option overrides the Ethernet source.

@@ -287,7 +287,7 @@ pub fn group(datapaths: &[Uuid], age_threshold: &str) -> anyhow::Result<BridgeGr
     Ok(BridgeGroup {
         bridge: BRIDGE.into(),
         bridge_mac: Mac([2, 0, 0, 0, 0, 2]),
-        other_mac: None,
+        mismatched_host_mac: None,
         datapath_type: "netdev".into(),
         host: HostEndpoint::Local,
         uplink: IngressPort {

@@ -84,7 +84,7 @@ fn group(gateway_vlan: Option<u16>) -> BridgeGroup {
     BridgeGroup {
         bridge: BRIDGE.into(),
         bridge_mac: mac(BRIDGE_MAC),
-        other_mac: None,
+        mismatched_host_mac: None,
         datapath_type: "dummy".into(),
         host: HostEndpoint::Local,
         uplink: ingress(uplink),

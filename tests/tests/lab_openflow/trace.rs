@@ -53,7 +53,7 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
         is_egress_gateway: false,
         bridge: bridge.into(),
         bridge_mac: BRIDGE_MAC,
-        other_mac: None,
+        mismatched_host_mac: None,
         datapath_type: "netdev".into(),
         host: HostEndpoint::Local,
         uplink: port("uplink", 1),

@@ -239,7 +239,7 @@ impl KernelBridge {
         BridgeGroup {
             bridge: BRIDGE.into(),
             bridge_mac: self.config.mac,
-            other_mac: None,
+            mismatched_host_mac: None,
             datapath_type: "system".into(),
             host: HostEndpoint::Local,
             uplink: IngressPort {

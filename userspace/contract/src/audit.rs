@@ -50,7 +50,8 @@ pub struct Verdict<T = Text> {
     pub resubmits: Option<usize>,
     /// Estimated number of networks that can still be added. `None` if the per-network cost is zero
     /// or unknown.
-    pub room: Option<usize>,
+    #[serde(rename = "room")]
+    pub spare_networks: Option<usize>,
     /// Human-readable form of the verdict.
     pub description: T,
     /// The overall verdict, taking every limit into account. Not reported by 0.3.0 and earlier.
@@ -70,16 +71,10 @@ impl<T> Verdict<T> {
         Self {
             limit,
             resubmits,
-            room: spare_networks,
+            spare_networks,
             description,
             need: Some(need),
         }
-    }
-
-    /// Returns how many more networks fit within the resubmit limit, if that is known.
-    #[must_use]
-    pub const fn spare_networks(&self) -> Option<usize> {
-        self.room
     }
 }
 

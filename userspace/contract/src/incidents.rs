@@ -18,7 +18,8 @@ pub struct Incidents<T = Text, I = Incident> {
     pub open: List<I>,
     /// Resolved incidents, most recent first. The command only prints these with `--all`.
     #[serde(default)]
-    pub over: List<I>,
+    #[serde(rename = "over")]
+    pub resolved: List<I>,
     /// Number of incidents that are not being tracked because too many are already open.
     pub left_out: u64,
     /// Explains which kinds of incident the agent cannot detect and why, keyed by bridge.
@@ -32,22 +33,16 @@ impl<T, I> Incidents<T, I> {
     pub const fn new(open: List<I>, resolved: List<I>) -> Self {
         Self {
             open,
-            over: resolved,
+            resolved,
             left_out: 0,
             not_seen: BTreeMap::new(),
         }
     }
 
-    /// Resolved incidents, most recent first.
-    #[must_use]
-    pub const fn resolved(&self) -> &List<I> {
-        &self.over
-    }
-
     /// Returns the open and the resolved incidents.
     #[must_use]
     pub fn into_open_and_resolved(self) -> (List<I>, List<I>) {
-        (self.open, self.over)
+        (self.open, self.resolved)
     }
 }
 

@@ -46,7 +46,8 @@ pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
     pub others: usize,
     /// Networks whose gateway routers are currently resolving the address.
     #[serde(default)]
-    pub asked_by: Networks,
+    #[serde(rename = "asked_by")]
+    pub requesting_networks: Networks,
     /// Number of gateway routers excluded from `routers` and `others` because the agent has not
     /// read their rows.
     #[serde(default)]
@@ -57,14 +58,6 @@ pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
     /// The MAC that has announced the address last on the gateway VLAN.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub announced_by: Option<Mac>,
-}
-
-impl<T, Networks> Neighbor<T, Networks> {
-    /// Networks whose gateway routers are currently resolving the address.
-    #[must_use]
-    pub const fn requesting_networks(&self) -> &Networks {
-        &self.asked_by
-    }
 }
 
 /// A special role that an address plays for this node.
@@ -86,7 +79,8 @@ pub struct Claim<T = Text> {
     pub port: Option<T>,
     /// Number of ARP requests, NSs and RSs sent.
     #[serde(default)]
-    pub asked: u64,
+    #[serde(rename = "asked")]
+    pub requests: u64,
     /// Number of unicast ARP replies, NAs and RAs sent.
     #[serde(default)]
     pub answered: u64,
@@ -101,16 +95,10 @@ pub struct Claim<T = Text> {
 }
 
 impl<T> Claim<T> {
-    /// Number of ARP requests, NSs and RSs sent.
-    #[must_use]
-    pub const fn requests(&self) -> u64 {
-        self.asked
-    }
-
     /// Number of requests, replies and announcements sent.
     #[must_use]
     pub const fn frames(&self) -> u64 {
-        self.asked + self.answered + self.announced
+        self.requests + self.answered + self.announced
     }
 }
 

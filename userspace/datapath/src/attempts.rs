@@ -19,15 +19,7 @@ pub struct Destination {
     /// When the MAC that last answered for this address went silent: the time of the first attempt
     /// after its last packet, in ns since boot. `None` if no attempt is unanswered, the address has
     /// never answered, or that MAC has sent traffic again.
-    pub silent_ns: Option<u64>,
-}
-
-impl Destination {
-    /// When the MAC that last answered for this address stopped answering, in ns since boot.
-    #[must_use]
-    pub const fn unanswered_since_ns(&self) -> Option<u64> {
-        self.silent_ns
-    }
+    pub unanswered_since_ns: Option<u64>,
 }
 
 /// Returns the destinations of the TCP SYNs and echo requests sent on `interface`, answered or not.
@@ -57,7 +49,7 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
         let mut destination = Destination {
             attempts,
             expected: ExpectedAnswers::default(),
-            silent_ns: None,
+            unanswered_since_ns: None,
         };
         let has_unanswered_attempts = attempts.count > 0;
         if has_unanswered_attempts {
@@ -75,7 +67,8 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
                 .get(&abi::silent_slot(attempts.answered_by), 0)
                 .ok();
             // The map holds 0 for a MAC that is not silent.
-            destination.silent_ns = silent_since.filter(|ns| *ns > 0 && has_ever_answered);
+            destination.unanswered_since_ns =
+                silent_since.filter(|ns| *ns > 0 && has_ever_answered);
         }
         destination
     });

@@ -96,7 +96,7 @@ impl Bridge {
         let group = BridgeGroup {
             bridge: bridge.into(),
             bridge_mac: BRIDGE_MAC,
-            other_mac: None,
+            mismatched_host_mac: None,
             datapath_type: "dummy".into(),
             host: HostEndpoint::Local,
             uplink: ingress(bridge, "uplink", UPLINK_OFPORT),

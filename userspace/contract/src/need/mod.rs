@@ -118,7 +118,7 @@ pub struct Cost {
     pub resubmits: usize,
     /// Estimated number of routers that can still be added. `None` if the per-router cost is zero
     /// or unknown.
-    pub room: Option<usize>,
+    pub spare_routers: Option<usize>,
 }
 
 /// The answer to "does this bridge need steering?".
@@ -168,7 +168,8 @@ pub struct Need<T = Text> {
     pub reasons: List<T>,
     /// Estimated number of networks that can be added before any limit is hit. `None` if unknown or
     /// if the bridge is steered.
-    pub room: Option<usize>,
+    #[serde(rename = "room")]
+    pub spare_networks: Option<usize>,
     pub routers: usize,
     /// Number of routers that can learn from one announcement without exceeding OVN's meter. `None`
     /// if the bridge is steered or the meter is unknown.
@@ -200,21 +201,13 @@ impl Meter {
     }
 }
 
-impl<T> Need<T> {
-    /// Returns how many networks can be added before any limit is hit, if that is known.
-    #[must_use]
-    pub const fn spare_networks(&self) -> Option<usize> {
-        self.room
-    }
-}
-
 impl Cost {
     /// Creates a cost from a resubmit count and the number of routers that can still be added.
     #[must_use]
     pub const fn new(resubmits: usize, spare_routers: Option<usize>) -> Self {
         Self {
             resubmits,
-            room: spare_routers,
+            spare_routers,
         }
     }
 
@@ -225,14 +218,8 @@ impl Cost {
             .saturating_add(localnet_resubmits);
         Self {
             resubmits,
-            room: Some(MAX_RESUBMITS.saturating_sub(resubmits) / RESUBMITS_PER_ROUTER),
+            spare_routers: Some(MAX_RESUBMITS.saturating_sub(resubmits) / RESUBMITS_PER_ROUTER),
         }
-    }
-
-    /// Returns how many more routers fit within the resubmit limit, if that is known.
-    #[must_use]
-    pub const fn spare_routers(self) -> Option<usize> {
-        self.room
     }
 
     /// Compares this cost against the resubmit limit.
@@ -285,7 +272,7 @@ impl Load {
         let spare_routers = costs
             .clone()
             .filter(|vlan| vlan.has_routers)
-            .filter_map(|vlan| vlan.cost.spare_routers())
+            .filter_map(|vlan| vlan.cost.spare_routers)
             .min();
 
         // Report the most expensive VLAN.
@@ -293,7 +280,7 @@ impl Load {
             && cost.resubmits > 0
         {
             load.frames = Some(Cost {
-                room: if copies_per_frame > 0 {
+                spare_routers: if copies_per_frame > 0 {
                     spare_routers
                 } else {
                     None
@@ -336,7 +323,7 @@ impl Load {
             is_local_gateway: self.setup.is_local_gateway,
             observed: self.observed,
             no_evidence: self.setup.no_evidence,
-            room: spare_networks,
+            spare_networks,
             routers: self.routers,
             routers_within_meter: capacity.map(|capacity| capacity.min(self.routers)),
             meter_rate: match self.setup.meter {
@@ -412,9 +399,7 @@ impl Load {
             is_near_or_over(self.frames) || is_near_or_over(self.early_warning_cost());
         // The resubmit limit can only be checked if the cost per router is known.
         let has_unchecked_limit = self.setup.meter == Meter::NotRead
-            || self
-                .frames
-                .is_none_or(|cost| cost.spare_routers().is_none());
+            || self.frames.is_none_or(|cost| cost.spare_routers.is_none());
 
         if self.is_steered() {
             Answer::Steered
@@ -441,7 +426,7 @@ impl Load {
             .chain(self.early_warning_cost())
             .filter_map(|cost| match cost.limit() {
                 Limit::Over => Some(0),
-                _ => cost.spare_routers(),
+                _ => cost.spare_routers,
             })
             .chain(spare_meter_capacity)
             .min()

@@ -36,7 +36,7 @@ fn default_meter_is_hit_before_resubmit_limit() {
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
         assert_eq!(need.answer, answer, "{need}");
-        assert_eq!(need.spare_networks(), Some(spare_networks), "{need}");
+        assert_eq!(need.spare_networks, Some(spare_networks), "{need}");
         assert_eq!(need.routers_within_meter, Some(routers.min(25)));
     }
     let text = traced_load(46, DEFAULT_METER).need().to_string();
@@ -54,7 +54,7 @@ fn burst_size_overrides_rate() {
 fn node_request_over_limit_is_reported_as_harmless() {
     let need = traced_load(46, Meter::Unlimited).need();
     assert_eq!(need.answer, Answer::Soon);
-    assert_eq!(need.spare_networks(), Some(0));
+    assert_eq!(need.spare_networks, Some(0));
     assert!(need.to_string().contains("over 4096 resubmit actions"));
     assert_eq!(
         traced_load(101, Meter::Unlimited).need().answer,

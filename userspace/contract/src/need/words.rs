@@ -10,7 +10,7 @@ use crate::{lists::List, words::count};
 
 /// Whether `cost` grows with the number of routers. Only then is the spare capacity known.
 const fn grows_with_routers(cost: Cost) -> bool {
-    cost.spare_routers().is_some()
+    cost.spare_routers.is_some()
 }
 
 impl Load {

@@ -25,7 +25,7 @@ pub struct Claim {
     /// Roughly when this MAC last sent an announcement. This is the time of its last frame of any
     /// kind in the reading that counted the announcement, or of its first frame if that reading
     /// covered a long time.
-    pub(super) announced_at: Option<Millis>,
+    pub last_announcement: Option<Millis>,
     /// Whether `announced_at` is the time of a reply.
     is_announcement_dated_by_reply: bool,
     /// The same as `announced_at`, for a request.
@@ -68,7 +68,7 @@ impl Claim {
             total: sender.clone(),
             last_counts: sender.frames,
             new_frames: [requests, replies, announcements],
-            announced_at: (announcements > 0).then_some(announced_at),
+            last_announcement: (announcements > 0).then_some(announced_at),
             is_announcement_dated_by_reply: sender.last_answer == Some(announced_at),
             requested_at: (requests > 0 && !was_active_before).then_some(sender.last),
             was_sent_on_uplink: sender.port.is_none(),
@@ -77,7 +77,7 @@ impl Claim {
 
     /// The claimed IP address and its VLAN.
     pub(super) const fn claimed(&self) -> VlanAddress {
-        self.total.claimed_address()
+        self.total.claimed_address
     }
 
     pub(crate) fn is_recent(&self, now: Millis) -> bool {
@@ -98,12 +98,6 @@ impl Claim {
     pub(crate) const fn new_replies(&self) -> u64 {
         let [_, replies, _] = self.new_frames;
         replies
-    }
-
-    /// When this MAC last sent an announcement, accurate to one reading interval.
-    #[must_use]
-    pub const fn last_announcement(&self) -> Option<Millis> {
-        self.announced_at
     }
 
     /// Whether [`Self::last_announcement`] is the time of a reply that followed the announcement.
@@ -142,7 +136,7 @@ impl Claim {
             self.requested_at = Some(sender.last);
         }
         if announcements > 0 {
-            self.announced_at = Some(sender.last);
+            self.last_announcement = Some(sender.last);
             self.is_announcement_dated_by_reply = sender.last_answer == Some(sender.last);
         }
         self.new_frames = increase;
@@ -160,7 +154,7 @@ mod tests {
 
     fn sender(frames: [u64; 3], last_ms: u64, last_reply_ms: Option<u64>) -> SenderCounts {
         SenderCounts {
-            place: VlanAddress {
+            claimed_address: VlanAddress {
                 vlan: 0,
                 address: Ipv4Addr::new(172, 18, 0, 9).into(),
             },
@@ -196,7 +190,7 @@ mod tests {
     #[test]
     fn later_requests_do_not_date_an_announcement_from_before_a_restart() {
         let last_announcement =
-            |frames| Claim::new(&sender(frames, 900_000, None), None).last_announcement();
+            |frames| Claim::new(&sender(frames, 900_000, None), None).last_announcement;
         assert_eq!(last_announcement([30, 0, 1]), Some(Millis(1_000)));
         assert_eq!(last_announcement([0, 0, 2]), Some(Millis(900_000)));
         assert_eq!(last_announcement([30, 0, 0]), None);

@@ -76,7 +76,7 @@ impl Dispute {
         let has_replied = |claim: &Claim| {
             claim
                 .last_answer
-                .max(claim.announced_at)
+                .max(claim.last_announcement)
                 .is_some_and(|at| at >= request.start)
         };
         let active_macs: BTreeSet<_> = claims

@@ -25,7 +25,7 @@ pub struct FdbSnapshot {
     /// The number of entries.
     pub entries: u64,
     /// The maximum number of entries.
-    pub most: u64,
+    pub capacity: u64,
     /// Maps each MAC to its port. `None` if only the size was read, for example because the table
     /// is too large to list.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
@@ -41,15 +41,9 @@ impl FdbSnapshot {
     ) -> Self {
         Self {
             entries,
-            most: capacity,
+            capacity,
             ports,
         }
-    }
-
-    /// The maximum number of entries.
-    #[must_use]
-    pub const fn capacity(&self) -> u64 {
-        self.most
     }
 }
 
@@ -171,7 +165,7 @@ impl FdbHistory {
     /// Returns `(entries, capacity)`.
     #[must_use]
     pub const fn size(&self) -> (u64, u64) {
-        (self.last.entries, self.last.capacity())
+        (self.last.entries, self.last.capacity)
     }
 
     /// The latest snapshot. Its `ports` come from the last full listing, which may be older.

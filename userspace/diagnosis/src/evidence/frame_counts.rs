@@ -19,7 +19,7 @@ pub struct VlanAddress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SenderCounts {
     /// The claimed address.
-    pub place: VlanAddress,
+    pub claimed_address: VlanAddress,
     /// The MAC address.
     pub mac: Mac,
     /// Whether the frames' Ethernet source, which the bridge learns, differs from the claimed MAC.
@@ -41,7 +41,7 @@ impl SenderCounts {
     #[must_use]
     pub const fn new(claimed_address: VlanAddress, mac: Mac) -> Self {
         Self {
-            place: claimed_address,
+            claimed_address,
             mac,
             is_proxied: false,
             port: None,
@@ -52,21 +52,16 @@ impl SenderCounts {
         }
     }
 
-    /// The VLAN and IP address that the MAC claims.
-    pub(crate) const fn claimed_address(&self) -> VlanAddress {
-        self.place
-    }
-
     /// Attributes the frames to another address.
     pub(crate) const fn with_claimed_address(mut self, address: VlanAddress) -> Self {
-        self.place = address;
+        self.claimed_address = address;
         self
     }
 
     /// Moves the claimed address to another VLAN.
     #[cfg(test)]
     pub(crate) const fn set_vlan(&mut self, vlan: u16) {
-        self.place.vlan = vlan;
+        self.claimed_address.vlan = vlan;
     }
 }
 

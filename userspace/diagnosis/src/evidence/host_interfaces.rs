@@ -47,14 +47,14 @@ impl HostInterfaces {
         reading: &[InterfaceSenders],
     ) -> BTreeSet<(VlanAddress, Mac)> {
         let is_bridge_mac =
-            |mac: Mac| mac == group.bridge_mac || Some(mac) == group.mismatched_host_mac();
+            |mac: Mac| mac == group.bridge_mac || Some(mac) == group.mismatched_host_mac;
         reading
             .iter()
             .filter(|(name, _)| group.counted_interfaces().any(|counted| counted == name))
             .flat_map(|(_, senders)| senders)
             .filter(|sender| !is_incoming(sender))
             .filter(|sender| self.macs.contains_key(&sender.mac) && !is_bridge_mac(sender.mac))
-            .map(|sender| (sender.claimed_address(), sender.mac))
+            .map(|sender| (sender.claimed_address, sender.mac))
             .collect()
     }
 
@@ -103,12 +103,12 @@ impl HostTraffic {
         let mut new_frames = BTreeMap::new();
         for (interface, senders) in reading {
             let intercepted = senders.extract_if(.., |sender| {
-                host.intercepts(group, interface, sender.claimed_address().vlan)
+                host.intercepts(group, interface, sender.claimed_address.vlan)
             });
             for sender in intercepted.filter(is_incoming) {
                 let key = SenderKey {
                     interface: Arc::clone(interface),
-                    address: sender.claimed_address(),
+                    address: sender.claimed_address,
                     mac: sender.mac,
                     is_proxied: sender.is_proxied,
                 };
@@ -119,7 +119,7 @@ impl HostTraffic {
                     total - before.unwrap_or(&0);
                 self.last_counts.insert(key, total);
             }
-            senders.retain(|sender| !host_claims.contains(&(sender.claimed_address(), sender.mac)));
+            senders.retain(|sender| !host_claims.contains(&(sender.claimed_address, sender.mac)));
         }
         new_frames
     }

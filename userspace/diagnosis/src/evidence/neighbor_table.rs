@@ -80,7 +80,7 @@ impl NeighborTable {
             if previous_reading.is_some_and(|read_at| sender.last < read_at) {
                 continue;
             }
-            let key = sender.claimed_address();
+            let key = sender.claimed_address;
             self.vlans.insert(key.vlan);
             let neighbour = self.neighbours.entry(key).or_default();
             let [requests, replies, announcements] =
@@ -233,7 +233,7 @@ impl NeighborTable {
             let last = if claim.claimed().address.is_ipv4() {
                 claim.last
             } else {
-                claim.last_announcement()?
+                claim.last_announcement?
             };
             if now.since(last) < RECENT_MS {
                 Some(((claim.claimed().vlan, claim.mac), last))

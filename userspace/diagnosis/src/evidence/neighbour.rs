@@ -173,7 +173,7 @@ impl Neighbour {
         let is_flapping = |macs: &BTreeSet<Mac>| {
             let announcers = self.macs_where(|claim| {
                 claim
-                    .announced_at
+                    .last_announcement
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
             // A flapping address changes its MAC once per reading, whereas concurrent senders cause
@@ -250,7 +250,7 @@ impl Neighbour {
     pub(crate) fn last_reply(&self) -> Option<Millis> {
         self.claims
             .iter()
-            .map(|claim| claim.last_answer.max(claim.announced_at))
+            .map(|claim| claim.last_answer.max(claim.last_announcement))
             .max()
             .flatten()
     }

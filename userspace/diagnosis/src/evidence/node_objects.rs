@@ -113,7 +113,7 @@ pub(crate) fn disagreements(
 ) -> Vec<Disagreement> {
     let bridge = &group.bridge;
     let mut mismatches = Vec::new();
-    if let Some(mac) = group.mismatched_host_mac() {
+    if let Some(mac) = group.mismatched_host_mac {
         mismatches.push(Disagreement {
             what: format!("the host has {mac} on {bridge}"),
             effect: "external hosts learn both MACs for the node's address, but one \

@@ -66,7 +66,7 @@ impl OwnAddresses {
         let macs = group
             .routers()
             .filter_map(|router| router.external_mac)
-            .chain(group.mismatched_host_mac())
+            .chain(group.mismatched_host_mac)
             .chain([group.bridge_mac]);
         self.macs.extend(macs.map(|mac| (mac, now)));
 
@@ -173,7 +173,7 @@ impl OwnAddresses {
             // addresses are excluded because they may have moved permanently.
             let previous = self.rival_claims.get(&address).filter(|claim| {
                 let takes_address_back = |own: &Claim| {
-                    own.mac == mac && own.announced_at.is_some_and(|at| at > claim.last)
+                    own.mac == mac && own.last_announcement.is_some_and(|at| at > claim.last)
                 };
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)

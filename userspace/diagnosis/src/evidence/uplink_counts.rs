@@ -191,7 +191,7 @@ fn group_by_sender(
     let mut by_sender = BTreeMap::<SenderKey, Vec<_>>::new();
     for (interface, senders) in reading {
         for sender in senders {
-            let Some(address) = to_bridge_vlan(group, sender.claimed_address()) else {
+            let Some(address) = to_bridge_vlan(group, sender.claimed_address) else {
                 continue;
             };
             let key = SenderKey {
@@ -269,7 +269,7 @@ mod tests {
             let (senders, frames) = counts.merge_senders(&group, reading(&on_eth0, &on_eth1));
             let [sender] = senders.try_into().unwrap();
             assert_eq!(sender.port.as_deref(), Some("patch-ex-to-phy"));
-            assert_eq!(sender.claimed_address().vlan, 0);
+            assert_eq!(sender.claimed_address.vlan, 0);
             let [_requests, _replies, announcements] = sender.frames;
             (announcements, frames)
         };
@@ -306,7 +306,7 @@ mod tests {
         let request = |vlan, requests, last| RequestCounts {
             target: VlanAddress {
                 vlan,
-                ..other.claimed_address()
+                ..other.claimed_address
             },
             requests,
             last,

@@ -50,12 +50,12 @@ impl Inspection<'_> {
             let role = self.gateway.role(key.address);
             match role {
                 Role::Node | Role::Host | Role::Nat => {
-                    if let Some(rival) = self.own_addresses().rival_claim(address) {
+                    if let Some(rival) = self.own_addresses.rival_claim(address) {
                         findings.push(self.address_taken_finding(address, role, rival));
                     }
                 }
                 Role::NextHop | Role::Neighbor if let Some(dispute) = neighbour.dispute(now.at) => {
-                    let own = self.own_addresses();
+                    let own = self.own_addresses;
                     let other_hosts = dispute.macs.iter().filter(|mac| !own.is_own_mac(**mac));
                     if other_hosts.count() < 2 && own.has_given_up(address, neighbour) {
                         continue;
@@ -134,13 +134,13 @@ impl Inspection<'_> {
             )
         };
 
-        let (sender, advice) = match self.own_addresses().interfaces.macs.get(&mac) {
+        let (sender, advice) = match self.own_addresses.interfaces.macs.get(&mac) {
             Some(name) if address.is_ipv4() => (
                 format!("this node's interface {name} ({mac})"),
                 other_interfaces::advice(name),
             ),
             _ => (
-                self.own_addresses().node_objects.describe_mac(mac),
+                self.own_addresses.node_objects.describe_mac(mac),
                 other_host_advice,
             ),
         };
@@ -204,7 +204,7 @@ impl Inspection<'_> {
         let name = self.describe_address(address);
         let hosts = join_names(
             macs.iter()
-                .map(|mac| self.own_addresses().node_objects.describe_mac(*mac)),
+                .map(|mac| self.own_addresses.node_objects.describe_mac(*mac)),
         );
         let host_figures = Figures::new(macs.len(), "hosts");
         let (what, figures) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {

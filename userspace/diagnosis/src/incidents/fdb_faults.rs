@@ -16,7 +16,7 @@ impl FdbSnapshot {
     /// Whether the FDB is at least 90% full. Always false if its capacity is 0.
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
-        let capacity = self.capacity();
+        let capacity = self.capacity;
         capacity > 0 && self.entries * 100 >= capacity * FULL_PERCENT
     }
 }

@@ -13,7 +13,7 @@ impl Inspection<'_> {
     /// Adds a finding for each such address, in place of the findings that it causes.
     pub(super) fn check_foreign_sources(&self, findings: &mut Vec<Finding>) {
         let mut has_named_unconfirmed = false;
-        for source in &self.own_addresses().foreign_sources {
+        for source in &self.own_addresses.foreign_sources {
             let address = source.address;
             let is_symptom = |finding: &Finding| self.is_symptom_of(source, finding);
             let Some(holder) = self.describe_holder(source) else {
@@ -55,7 +55,7 @@ impl Inspection<'_> {
     fn describe_holder(&self, source: &ForeignSource) -> Option<String> {
         let host = source
             .other_mac
-            .map(|mac| self.own_addresses().node_objects.describe_mac(mac));
+            .map(|mac| self.own_addresses.node_objects.describe_mac(mac));
         Some(match &source.assignment {
             Assignment::OtherNode { node } => {
                 format!("is not its own: the EgressIP is assigned to node {node}")
@@ -78,7 +78,7 @@ impl Inspection<'_> {
             format!("connections that leave this node from {address} get no answer")
         };
         let server = source.other_mac.filter(|mac| {
-            source.assignment == Assignment::ThisNode && !self.own_addresses().is_node_mac(*mac)
+            source.assignment == Assignment::ThisNode && !self.own_addresses.is_node_mac(*mac)
         });
         let advice = if let Some(mac) = server {
             format!(

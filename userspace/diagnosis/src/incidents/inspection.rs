@@ -41,7 +41,7 @@ pub struct Evidence<'a> {
     /// The bridge's forwarding table.
     pub forwarding: &'a FdbHistory,
     /// The host kernel's neighbour table.
-    pub host: &'a BTreeMap<IpAddr, Mac>,
+    pub kernel_neighbours: &'a BTreeMap<IpAddr, Mac>,
     /// Addresses and MACs from the other nodes' Node objects, or `None` if Node objects are not
     /// being read.
     pub nodes: Option<&'a BridgeBindings>,
@@ -62,7 +62,7 @@ impl<'a> Evidence<'a> {
             mirror: None,
             missed: &[],
             forwarding,
-            host: kernel_neighbours,
+            kernel_neighbours,
             nodes: None,
         }
     }
@@ -79,10 +79,6 @@ impl<'a> Evidence<'a> {
     #[must_use]
     pub fn network(&self, port: &str) -> Arc<str> {
         self.describe_network(port)
-    }
-
-    pub(super) const fn kernel_neighbours(&self) -> &'a BTreeMap<IpAddr, Mac> {
-        self.host
     }
 
     /// Formats the network of the external port `port` for a message, as in "network blue".
@@ -128,7 +124,7 @@ pub struct Inspection<'a> {
     /// Unanswered TCP SYNs and echo requests sent on the uplink.
     pub attempts: &'a [Attempts],
     /// This node's MACs, the Node objects, and any rival claims on this node's VIPs and EgressIPs.
-    pub own: &'a OwnAddresses,
+    pub own_addresses: &'a OwnAddresses,
     /// Whether the agent steers this bridge.
     pub mode: AgentMode,
     /// When the agent or ovs-vswitchd last stalled. Failures to learn a row before this time are
@@ -153,16 +149,11 @@ impl<'a> Inspection<'a> {
             bindings: None,
             requests: None,
             attempts: &[],
-            own: own_addresses,
+            own_addresses,
             mode: AgentMode::Observing,
             stalled: Millis(0),
             now,
         }
-    }
-
-    /// This node's MACs, the Node objects, and any rival claims on its VIPs and EgressIPs.
-    pub(super) const fn own_addresses(&self) -> &'a OwnAddresses {
-        self.own
     }
 
     /// Like [`diagnose_with`](Self::diagnose_with), for an uplink whose paths are not known.

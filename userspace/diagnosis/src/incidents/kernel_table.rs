@@ -17,7 +17,7 @@ pub struct KernelTable {
     /// The number of entries.
     pub entries: u64,
     /// The maximum number of entries (`gc_thresh3`).
-    pub most: u64,
+    pub capacity: u64,
 }
 
 impl KernelTable {
@@ -27,12 +27,8 @@ impl KernelTable {
         Self {
             family,
             entries,
-            most: capacity,
+            capacity,
         }
-    }
-
-    const fn capacity(&self) -> u64 {
-        self.most
     }
 }
 
@@ -92,7 +88,7 @@ impl KernelTableUse {
     pub fn finding(&self) -> Option<Finding> {
         let family = self.table.family;
         let entries = self.entries();
-        let limit = self.table.capacity();
+        let limit = self.table.capacity;
         let has_overflowed = self.overflows > 0;
         if !has_overflowed && entries * 100 < limit * FULL_PERCENT {
             return None;
@@ -146,7 +142,7 @@ impl fmt::Display for KernelTableUse {
             f,
             "{} of {} entries (gc_thresh3)",
             self.entries(),
-            self.table.capacity()
+            self.table.capacity
         )?;
         if self.overflows > 0 {
             write!(

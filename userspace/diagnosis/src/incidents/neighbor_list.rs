@@ -101,7 +101,7 @@ impl Inspection<'_> {
                 None
             };
             let host_mac = if is_gateway_vlan {
-                evidence.kernel_neighbours().get(&address).copied()
+                evidence.kernel_neighbours.get(&address).copied()
             } else {
                 None
             };
@@ -123,7 +123,7 @@ impl Inspection<'_> {
                 port: current_mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
                 routers: routers_with_current_mac,
                 others: routers_with_any_mac - routers_with_current_mac,
-                asked_by: if is_gateway_vlan {
+                requesting_networks: if is_gateway_vlan {
                     requesters.get(&address).cloned().unwrap_or_default()
                 } else {
                     Vec::new()
@@ -142,7 +142,7 @@ impl Inspection<'_> {
         neighbors::Claim {
             mac: claim.mac,
             port: claim.port.clone(),
-            asked: requests,
+            requests,
             answered: replies,
             announced: announcements,
             first_ms: self.now.wall_ms_of(claim.first),

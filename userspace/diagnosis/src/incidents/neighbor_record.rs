@@ -74,7 +74,7 @@ impl Inspection<'_> {
             return record;
         };
         for claim in neighbour.claims.iter().filter(|claim| claim.port.is_some()) {
-            let announced = claim.last_announcement().map(|at| now.wall_ms_of(at));
+            let announced = claim.last_announcement.map(|at| now.wall_ms_of(at));
             let replied = claim.last_answer.map(|at| now.wall_ms_of(at));
             record.announced_ms = record.announced_ms.max(announced);
             record.replied_ms = record.replied_ms.max(replied);

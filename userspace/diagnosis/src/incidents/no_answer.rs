@@ -261,7 +261,7 @@ impl Inspection<'_> {
         let can_see_follower_rows =
             self.bindings?.routers_not_read() < self.evidence.group.followers.len();
         // OVN-Kubernetes uses static bindings rather than mirroring for node addresses.
-        let mut other_nodes = self.own_addresses().node_objects.others.iter();
+        let mut other_nodes = self.own_addresses.node_objects.others.iter();
         if !can_see_follower_rows || other_nodes.any(|node| node.addresses.contains(&address)) {
             return None;
         }

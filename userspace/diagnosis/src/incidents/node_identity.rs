@@ -31,7 +31,7 @@ impl Inspection<'_> {
     pub(super) fn check_node_mac_and_addresses(&self, findings: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group
-            .mismatched_host_mac()
+            .mismatched_host_mac
             .into_iter()
             .chain([group.bridge_mac])
         {
@@ -59,7 +59,7 @@ impl Inspection<'_> {
             !role.is_own() && role != Role::NoHost
         };
 
-        let other_nodes = &self.own_addresses().node_objects.others;
+        let other_nodes = &self.own_addresses.node_objects.others;
         for node in other_nodes.iter().filter(|node| node.mac == mac) {
             // An object that also shares one of our addresses is just this machine under an old
             // name.
@@ -134,7 +134,7 @@ impl Inspection<'_> {
 
     fn check_disagreement(&self) -> Option<Finding> {
         let group = self.evidence.group;
-        let since = self.own_addresses().disagreed_since?;
+        let since = self.own_addresses.disagreed_since?;
         // Skip the grace period once the host has used its new MAC, since external hosts will have
         // learnt it.
         let has_sent = |mac: Mac| {
@@ -146,13 +146,13 @@ impl Inspection<'_> {
                 .any(|claim| claim.mac == mac && claim.is_recent(self.now.at))
         };
         let should_report = self.has_lasted(since, AGREEMENT_TIMEOUT_MS)
-            || group.mismatched_host_mac().is_some_and(has_sent);
+            || group.mismatched_host_mac.is_some_and(has_sent);
         if !should_report {
             return None;
         }
 
-        let links = &self.own_addresses().interfaces.links;
-        let differences = disagreements(group, self.gateway, &self.own_addresses().node_objects);
+        let links = &self.own_addresses.interfaces.links;
+        let differences = disagreements(group, self.gateway, &self.own_addresses.node_objects);
         // A new MAC or address also takes the former setup away, and is the cause then.
         let lost_setup = links.lost_setup(group).filter(|_| differences.is_empty());
         if let Some(fault) = links.interface_fault(group).or(lost_setup) {

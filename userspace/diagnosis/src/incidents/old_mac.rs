@@ -73,7 +73,7 @@ impl Inspection<'_> {
         let holder = neighbour.holder()?;
         // An EgressIP or VIP that has come to this node is no neighbour, even if the node is not
         // known to have the address.
-        if self.own_addresses().is_own_mac(holder.mac) {
+        if self.own_addresses.is_own_mac(holder.mac) {
             return None;
         }
 
@@ -113,7 +113,7 @@ impl Inspection<'_> {
 
         let mac_in_kernel = self
             .evidence
-            .kernel_neighbours()
+            .kernel_neighbours
             .get(&address)
             .copied()
             .filter(|_| is_used_by_host);
@@ -159,7 +159,7 @@ impl Inspection<'_> {
         let has_only_solicited = address.is_ipv6()
             && holder
                 .last_answer
-                .max(holder.last_announcement())
+                .max(holder.last_announcement)
                 .is_none_or(|at| at < changed_at);
 
         let (mut effect, mut advice) = if !routers.is_empty() {

@@ -22,9 +22,9 @@ impl Inspection<'_> {
     /// interfaces. Also replaces `silent-host` with `node-address-taken` if the neighbour may be
     /// sending its answers to such an interface.
     pub(super) fn check_other_interfaces(&self, findings: &mut Vec<Finding>) {
-        let interfaces = &self.own_addresses().interfaces;
+        let interfaces = &self.own_addresses.interfaces;
         let is_own =
-            |mac: &Mac| interfaces.macs.contains_key(mac) || self.own_addresses().is_own_mac(*mac);
+            |mac: &Mac| interfaces.macs.contains_key(mac) || self.own_addresses.is_own_mac(*mac);
         findings.retain(|finding| {
             let address = finding.diagnosis.subject.address();
             let involves_only_this_host =

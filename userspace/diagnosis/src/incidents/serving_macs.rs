@@ -111,7 +111,7 @@ impl Inspection<'_> {
         }
         let mut macs = in_use.clone();
         macs.extend(self.claims(address).map(|claim| claim.mac));
-        macs.retain(|mac| !self.own_addresses().is_own_mac(*mac));
+        macs.retain(|mac| !self.own_addresses.is_own_mac(*mac));
 
         // A gateway without an upstream still answers pings to itself, so routed packets decide.
         let routed = self.is_next_hop(address).then(|| all_remote(address));
@@ -253,7 +253,7 @@ impl Inspection<'_> {
     /// Returns the MACs that the routers and the host have for `address`.
     fn macs_in_use(&self, address: IpAddr, rows: Option<&BindingIndex<'_>>) -> BTreeSet<Mac> {
         let row_macs = rows.into_iter().flat_map(|rows| rows.macs(address));
-        let host_mac = self.evidence.kernel_neighbours().get(&address).copied();
+        let host_mac = self.evidence.kernel_neighbours.get(&address).copied();
         row_macs.map(|(_, mac)| mac).chain(host_mac).collect()
     }
 
@@ -268,7 +268,7 @@ impl Inspection<'_> {
     pub(super) fn announced_mac(&self, address: IpAddr) -> Option<Mac> {
         let announcements = self
             .claims(address)
-            .filter_map(|claim| Some((claim.last_announcement()?, claim.mac)));
+            .filter_map(|claim| Some((claim.last_announcement?, claim.mac)));
         announcements.max().map(|(_, mac)| mac)
     }
 

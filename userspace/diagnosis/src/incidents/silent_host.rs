@@ -331,7 +331,7 @@ impl Inspection<'_> {
         let claims = &neighbour.claims;
         let claim = claims.iter().find(|claim| claim.mac == mac)?;
         let replier = claims.iter().max_by_key(|claim| claim.last_answer)?;
-        let has_sent_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();
+        let has_sent_only_requests = claim.last_answer.or(claim.last_announcement).is_none();
         if has_sent_only_requests && replier.last_answer? < claim.last {
             Some(replier.mac)
         } else {
@@ -372,7 +372,7 @@ impl Inspection<'_> {
 
         let kernel_has_other_mac = self
             .evidence
-            .host
+            .kernel_neighbours
             .get(&address)
             .is_some_and(|kernel_mac| *kernel_mac != mac);
         let is_local_gateway_mode = self.gateway.is_local_gateway_mode;

@@ -152,7 +152,7 @@ mod tests {
         let resubmits = 1 + 3 * lookups_per_copy;
         assert_eq!(cost.resubmits, resubmits);
         assert_eq!(
-            cost.spare_routers(),
+            cost.spare_routers,
             Some((4_096 - resubmits) / lookups_per_copy)
         );
     }

@@ -65,7 +65,7 @@ fn worst_cost(base_cost: Cost, audit_traces: &[Lookups], service_requests: &[Loo
     });
     Cost::new(
         resubmit_counts.fold(base_cost.resubmits, usize::max),
-        service_headrooms.chain(base_cost.spare_routers()).min(),
+        service_headrooms.chain(base_cost.spare_routers).min(),
     )
 }
 
@@ -81,7 +81,7 @@ pub fn verdict(
 
     let base_cost = load.frames.unwrap_or_default();
     let cost = worst_cost(base_cost, &audit.lookups, service_requests);
-    let headroom = cost.spare_routers();
+    let headroom = cost.spare_routers;
     load.frames = if cost.resubmits > 0 { Some(cost) } else { None };
     load.is_steered = Some(audit.steered);
     if cost.resubmits > base_cost.resubmits {

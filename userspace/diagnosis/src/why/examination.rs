@@ -300,7 +300,7 @@ impl Evidence<'_> {
         let reaches_source = reply.source && !reply.is_over_limit;
         // Without a static FDB entry, `NORMAL` sends the reply to wherever it last saw the MAC
         // that the host and the routers share.
-        let follows_learnt_fdb_entry = reply.hits_normal() && !reply.is_pinned;
+        let follows_learnt_fdb_entry = reply.hits_normal && !reply.is_pinned;
         let has_binding = self.bound_mac().is_some() || self.after[ROUTER].is_some();
         let blocks_reply = |no_flood: &&FollowerNoFlood| {
             reaches_source

@@ -79,7 +79,7 @@ impl Evidence<'_> {
             "the FDB of {bridge} had {mac} on {port_prefix}{old_port}, but {ip} answers from behind \
              {new_port}"
         );
-        if !self.egress.hits_normal() {
+        if !self.egress.hits_normal {
             return Some(Part::Forwarding.note(format!(
                 "{description}: packets forwarded by NORMAL were lost, but this router's packets \
                  bypass NORMAL"
@@ -106,7 +106,7 @@ impl Evidence<'_> {
         let reply = self.reply;
         let reaches_this_router = reply.router;
         let reaches_source = reply.source;
-        let flow_prevents_learning = !reply.hits_normal() && !mac.is_multicast();
+        let flow_prevents_learning = !reply.hits_normal && !mac.is_multicast();
         // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
         // router's MAC that way.
         let is_ovnkube_flow = self.is_managers_flow;
@@ -121,7 +121,7 @@ impl Evidence<'_> {
              learn it"
         );
 
-        if !self.egress.hits_normal() {
+        if !self.egress.hits_normal {
             return if flow_prevents_learning {
                 Part::Forwarding.note(format!(
                     "{bridge} floods the packets for {mac} that hit NORMAL (this router's \

@@ -121,7 +121,7 @@ pub struct Egress {
     /// Output ports for the IP packet, such as the uplink.
     pub ports: Vec<Arc<str>>,
     /// Whether the IP packet hits a `NORMAL` action.
-    pub is_switched: bool,
+    pub hits_normal: bool,
     /// The packet's masquerade source address, if no flow translates that address.
     pub untranslated: Option<IpAddr>,
     /// Output ports for the ARP request or NS. Empty if it wasn't traced.
@@ -129,15 +129,10 @@ pub struct Egress {
 }
 
 impl Egress {
-    /// Whether the IP packet hits a `NORMAL` action.
-    pub(crate) const fn hits_normal(&self) -> bool {
-        self.is_switched
-    }
-
     /// Records whether the IP packet hits a `NORMAL` action.
     #[must_use]
     pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
-        self.is_switched = hits_normal;
+        self.hits_normal = hits_normal;
         self
     }
 }
@@ -156,7 +151,7 @@ pub struct ReplyPath {
     /// Whether the reply hits Open vSwitch's resubmit limit.
     pub is_over_limit: bool,
     /// Whether the reply hits a `NORMAL` action, which learns the sender's MAC.
-    pub is_switched: bool,
+    pub hits_normal: bool,
     /// Whether the MAC that the host and the routers share has a static FDB entry.
     pub is_pinned: bool,
     /// Who owns the steering flow that the reply matches.
@@ -164,15 +159,10 @@ pub struct ReplyPath {
 }
 
 impl ReplyPath {
-    /// Whether the reply hits a `NORMAL` action.
-    pub(crate) const fn hits_normal(self) -> bool {
-        self.is_switched
-    }
-
     /// Records whether the reply hits a `NORMAL` action.
     #[must_use]
     pub const fn with_hits_normal(mut self, hits_normal: bool) -> Self {
-        self.is_switched = hits_normal;
+        self.hits_normal = hits_normal;
         self
     }
 }

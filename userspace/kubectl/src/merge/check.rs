@@ -78,7 +78,7 @@ impl Bridge {
             bridge.resubmits = bridge.resubmits.max(resubmits);
             bridge.limit = verdict.limit;
             bridge.spare_networks = verdict
-                .spare_networks()
+                .spare_networks
                 .and_then(|count| count.try_into().ok());
             bridge.need.clone_from(&verdict.need);
         }
@@ -93,9 +93,7 @@ impl Bridge {
     /// Returns how many networks can be added before hitting any limit the agent checks.
     fn overall_headroom(&self) -> Option<u64> {
         match &self.need {
-            Some(need) => need
-                .spare_networks()
-                .and_then(|count| count.try_into().ok()),
+            Some(need) => need.spare_networks.and_then(|count| count.try_into().ok()),
             None => self.spare_networks,
         }
     }

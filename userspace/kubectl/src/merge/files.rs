@@ -89,7 +89,7 @@ impl Bridge {
                 None | Some(Limit::Below) if load.is_steered == Some(true) => Limit::Steered,
                 limit => limit.unwrap_or(Limit::Unknown),
             },
-            spare_networks: worst_frame_cost.and_then(Cost::spare_routers),
+            spare_networks: worst_frame_cost.and_then(|cost| cost.spare_routers),
             need,
         }
     }
@@ -475,7 +475,7 @@ impl FilesReport {
                     verdicts::recommendation_cell(&bridge.need).to_owned(),
                     cell(bridge.need.addresses_at_once),
                     verdicts::estimated_resubmits_cell(bridge.resubmits),
-                    cell(bridge.need.spare_networks()),
+                    cell(bridge.need.spare_networks),
                     node.errors.len().to_string(),
                     node.warnings.len().to_string(),
                 ]);

@@ -35,18 +35,13 @@ pub struct DesiredBridge {
     pub ports: BTreeMap<Arc<str>, OfPort>,
     /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes
     /// must not manage the bridge.
-    pub alone: bool,
+    pub is_complete_mode: bool,
     /// Whether gateway routers have their first external port on the bridge. A router has a second
     /// one only if the node has an egress-gateway bridge.
     pub has_routers: bool,
 }
 
 impl DesiredBridge {
-    /// Whether `--flows complete` is set.
-    pub(crate) const fn is_complete_mode(&self) -> bool {
-        self.alone
-    }
-
     /// Whether the default network's router uses the bridge. OVN-Kubernetes sets no-flood flags
     /// only on such bridges.
     pub(crate) const fn carries_default_network(&self) -> bool {
@@ -209,7 +204,7 @@ impl Model {
                 let desired = DesiredBridge {
                     plan: plan_for(&bridge.name),
                     ports: self.ports(&bridge.ports),
-                    alone: install == Install::Complete,
+                    is_complete_mode: install == Install::Complete,
                     has_routers: with_routers.contains(&bridge.name),
                 };
                 (Arc::clone(&bridge.name), desired)

@@ -43,7 +43,7 @@ async fn conflicting_insert_affects_only_one_row() {
     let rows = harness.converge().await;
     let foreign_row = rows.iter().find(|row| row.uuid == uuid).unwrap();
     assert_eq!(foreign_row.mac, FOREIGN_MAC.parse().ok());
-    assert_eq!(harness.status().conflicting_rows(), 1);
+    assert_eq!(harness.status().conflicting_rows, 1);
 
     let counters = harness.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);

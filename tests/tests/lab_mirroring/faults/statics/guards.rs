@@ -88,7 +88,7 @@ async fn recreated_router_is_populated_after_replanning() {
     };
     harness.write(&northbound::insert_gateway(&recreated)).await;
     // After a guard fails, the writer skips the port until it is replanned.
-    let guard_has_failed = |harness: &StaticsHarness| harness.status().ports_in_backoff() == 1;
+    let guard_has_failed = |harness: &StaticsHarness| harness.status().ports_in_backoff == 1;
     harness.run_until("a guard failure", guard_has_failed).await;
     harness.targets[2].port_row = Some(recreated.port_row);
     harness.gateways[2] = recreated;

@@ -35,7 +35,7 @@ pub struct Fields {
     /// `in_port`.
     pub text: String,
     /// Describes any parts of the frame that could not be expressed as fields.
-    pub unsaid: Vec<String>,
+    pub unparsed_parts: Vec<String>,
 }
 
 impl Fields {
@@ -58,14 +58,8 @@ impl Fields {
     pub const fn from_text(text: String) -> Self {
         Self {
             text,
-            unsaid: Vec::new(),
+            unparsed_parts: Vec::new(),
         }
-    }
-
-    /// Describes any parts of the frame that could not be expressed as fields.
-    #[must_use]
-    pub fn unparsed_parts(&self) -> &[String] {
-        &self.unsaid
     }
 
     fn add(&mut self, name: &str, value: impl Display) {
@@ -74,7 +68,7 @@ impl Fields {
     }
 
     fn note_unparsed(&mut self, part: &str) {
-        self.unsaid.push(part.to_owned());
+        self.unparsed_parts.push(part.to_owned());
     }
 
     /// Parses the Ethernet header and its payload. Like the parsers below, this returns the number

@@ -14,7 +14,7 @@ fn fields(hex: &str) -> Fields {
 }
 
 fn unparsed(hex: &str) -> Vec<String> {
-    fields(hex).unparsed_parts().to_vec()
+    fields(hex).unparsed_parts.to_vec()
 }
 
 const ETHERNET: &str = "0242ac120003 0242ac120001";
@@ -28,7 +28,7 @@ fn arp_reply_is_fully_parsed() {
         ",dl_dst=02:42:ac:12:00:03,dl_src=02:42:ac:12:00:01,dl_type=0x0806,arp_op=2,\
          arp_spa=172.18.0.1,arp_tpa=172.18.0.3,arp_sha=02:42:ac:12:00:01,arp_tha=02:42:ac:12:00:03"
     );
-    assert_eq!(reply.unparsed_parts(), Vec::<String>::new());
+    assert_eq!(reply.unparsed_parts, Vec::<String>::new());
 }
 
 #[test]

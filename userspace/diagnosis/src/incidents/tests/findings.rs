@@ -203,7 +203,7 @@ fn totals_survive_ebpf_counter_reset() {
     counts.frames = [0, 3, 0];
     counts.last = Millis(1_000);
     table.update([counts.clone()], 3, Millis(1_010));
-    let key = counts.claimed_address();
+    let key = counts.claimed_address;
     // Returns the total `(requests, replies, announcements)`.
     let totals = |table: &NeighborTable| {
         let claim = &table.get(key).unwrap().claims[0];

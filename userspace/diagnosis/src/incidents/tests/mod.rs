@@ -185,7 +185,7 @@ impl Segment {
         let index = self
             .senders
             .iter()
-            .position(|counts| counts.claimed_address() == key && counts.mac == mac)
+            .position(|counts| counts.claimed_address == key && counts.mac == mac)
             .unwrap_or_else(|| {
                 self.senders.push(SenderCounts {
                     port: port.map(Into::into),

@@ -51,10 +51,10 @@ fn recorded_stale_row_probes_raise_no_incidents() {
                 continue;
             };
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
-            let counts = match sender.role() {
-                MessageRole::REQUEST => REQUEST,
-                MessageRole::REPLY => REPLY,
-                MessageRole::ANNOUNCEMENT => ANNOUNCEMENT,
+            let counts = match sender.role {
+                MessageRole::Request => REQUEST,
+                MessageRole::Reply => REPLY,
+                MessageRole::Announcement => ANNOUNCEMENT,
             };
             let is_outgoing = Mac(sender.mac) == bridge_mac;
             let port = if is_outgoing { None } else { Some("eth1") };

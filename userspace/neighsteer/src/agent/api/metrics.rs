@@ -353,7 +353,7 @@ impl Samples {
             samples.add(NOT_MIRRORED, labels, mirror.left_out as f64);
             samples.add(LAG, labels, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
             samples.add(ROWS_WRITTEN, labels, mirror.counters.writes.total() as f64);
-            samples.add(REQUESTS, labels, mirror.counters.requests() as f64);
+            samples.add(REQUESTS, labels, mirror.counters.requests as f64);
             samples.add(UNANSWERED, labels, mirror.unanswered as f64);
         }
         for (bridge, lookup) in status.shared_lookup.iter().flatten() {

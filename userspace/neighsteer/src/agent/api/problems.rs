@@ -193,7 +193,7 @@ fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
         Some(mode) => !mode.packet_ins,
         // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
         // recognised by its lack of a neighbour limit.
-        None => mirror.recipients == Recipients::All && mirror.neighbour_limit() > 0,
+        None => mirror.recipients == Recipients::All && mirror.neighbour_limit > 0,
     }
 }
 
@@ -231,8 +231,8 @@ fn node_problems(nodes: &NodeBindingsStatus, advice: &BTreeMap<String, String>) 
         }
     }
 
-    let awaiting_retry = nodes.static_rows.rows_in_backoff();
-    let conflicting = nodes.static_rows.conflicting_rows();
+    let awaiting_retry = nodes.static_rows.rows_in_backoff;
+    let conflicting = nodes.static_rows.conflicting_rows;
     let with_invalid_ip = nodes.static_rows.unreadable;
     if awaiting_retry > 0 {
         problems.push(Problem::new(format!(

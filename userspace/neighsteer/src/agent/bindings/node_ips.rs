@@ -402,7 +402,7 @@ impl NodeBindings {
         let mut not_mirrored = confirmed.unmirrored_addresses(*strategy);
         if !self.was_writable {
             let written = self.rows.written_addresses(bridge);
-            not_mirrored.retain(|ip| written.contains(ip) || bindings.own_addresses().contains(ip));
+            not_mirrored.retain(|ip| written.contains(ip) || bindings.own_addresses.contains(ip));
         }
         let unconfirmed = if *strategy == Strategy::Static {
             self.confirmations.unresolved(bridge).collect()

@@ -286,7 +286,7 @@ fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 first: millis_from_ns(attempts.first_ns),
                 last: millis_from_ns(attempts.last_ns),
                 has_answered: answered_by.is_some(),
-                silent_since: entry.unanswered_since_ns().map(millis_from_ns),
+                silent_since: entry.unanswered_since_ns.map(millis_from_ns),
             },
             expected: (
                 expected_to_succeed.count.into(),

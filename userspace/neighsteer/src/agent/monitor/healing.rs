@@ -57,7 +57,7 @@ impl NeighbourMonitor {
         let announcements = claims.filter_map(|claim| {
             Some(Announcement {
                 mac: claim.mac,
-                at: claim.last_announcement()?,
+                at: claim.last_announcement?,
                 is_dated_by_reply: claim.is_announcement_dated_by_reply(),
             })
         });
@@ -77,7 +77,7 @@ impl NeighbourMonitor {
         let neighbours = bridge.flat_map(|bridge| bridge.neighbours.neighbours());
         neighbours.filter_map(move |(key, neighbour)| {
             let is_contested = match neighbour.claims.as_slice() {
-                [claim] => is_recent(claim.last_announcement().unwrap_or(claim.first)),
+                [claim] => is_recent(claim.last_announcement.unwrap_or(claim.first)),
                 _ => true,
             };
             (key.vlan == vlan && is_contested).then_some(key.address)

@@ -303,7 +303,7 @@ mod tests {
             let line = format!("  Current/maximum MAC entries in the table: {entries}/");
             let start = format!("Statistics for bridge \"{bridge}\":\n{line}");
             let table = fdb_size(&format!("{start}{max}\n  Total number of learned MAC entries: 7\n")).unwrap();
-            proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.capacity()), format!("{entries}/{max}"));
+            proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.capacity), format!("{entries}/{max}"));
             // Output that is truncated before the capacity must be rejected.
             let cut = start.floor_char_boundary(end.index(start.len()));
             proptest::prop_assert_eq!(fdb_size(&start[..cut]), None);
@@ -315,7 +315,7 @@ mod tests {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \
                     Current static MAC entries in the table : 1\n";
         let size = fdb_size(text).unwrap();
-        assert_eq!((size.entries, size.capacity()), (3, 8192));
+        assert_eq!((size.entries, size.capacity), (3, 8192));
         assert_eq!(fdb_size("no such bridge"), None);
         let names = parse_meter_names("arp-rate-limiter: 2\nacl-logging__6f4b: 3\n");
         assert_eq!(

@@ -102,7 +102,7 @@ impl PendingRepairs {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
                 // A recreated port has lost its static FDB entry.
                 let points_to_port =
-                    |fdb: &StaticFdb| fdb.openflow_port() == Port::Number(port.ofport);
+                    |fdb: &StaticFdb| fdb.openflow_port == Port::Number(port.ofport);
                 let lost_fdb_entry = matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(points_to_port);
                 let must_flood = plan.flood.contains(&port.ofport);

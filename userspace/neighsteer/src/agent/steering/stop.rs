@@ -25,7 +25,7 @@ pub(crate) async fn release_bridges(bridges: &Desired, switch: &Switch, state: &
     for (name, desired) in bridges {
         // Check the record too: after a pause, it still lists any flags that we failed to remove.
         let is_clean = desired.plan.is_empty() && state.bridge(name) == BridgeState::default();
-        let owns_all_flows = desired.alone;
+        let owns_all_flows = desired.is_complete_mode;
         if owns_all_flows || is_clean {
             continue;
         }

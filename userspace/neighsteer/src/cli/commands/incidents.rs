@@ -59,7 +59,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
             print(incident, now_ms, output)?;
         }
         if args.all {
-            for incident in report.resolved().iter() {
+            for incident in report.resolved.iter() {
                 print(incident, now_ms, output)?;
             }
         }

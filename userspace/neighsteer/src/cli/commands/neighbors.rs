@@ -234,7 +234,7 @@ fn table_rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     if !neighbour.record.shared_by.is_empty() {
         notes.push("shared".to_owned());
     }
-    let requesting_networks = neighbour.requesting_networks().len();
+    let requesting_networks = neighbour.requesting_networks.len();
     if requesting_networks > 0 {
         let noun = if requesting_networks == 1 {
             "network"
@@ -257,7 +257,7 @@ fn table_rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
             first_row_only(neighbour.address.to_string()),
             or_dash(mac),
             port.to_owned(),
-            or_dash(claim.map(Claim::requests)),
+            or_dash(claim.map(|claim| claim.requests)),
             or_dash(replies),
             or_dash(claim.map(|claim| claim.announced)),
             last_seen(claim, now_ms),

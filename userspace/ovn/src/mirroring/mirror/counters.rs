@@ -77,7 +77,8 @@ pub struct Counters {
     /// Milliseconds from building a transaction until it commits.
     pub transaction: Histogram,
     /// ARP requests and NS that followers sent for unresolved neighbours.
-    pub questions: u64,
+    #[serde(rename = "questions")]
+    pub requests: u64,
     /// Probes that followers sent to already resolved neighbours.
     pub probes: u64,
     /// Milliseconds from a follower's request until its row appears.
@@ -85,15 +86,9 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// ARP requests and NS that followers sent for unresolved neighbours.
-    #[must_use]
-    pub const fn requests(&self) -> u64 {
-        self.questions
-    }
-
     /// Counts a follower's request for an unresolved neighbour.
     pub(crate) const fn count_request(&mut self) {
-        self.questions += 1;
+        self.requests += 1;
     }
 }
 

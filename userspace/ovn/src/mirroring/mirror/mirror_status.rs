@@ -23,12 +23,14 @@ pub struct Status {
     /// The number of bindings on the source.
     pub bindings: usize,
     /// Maximum number of neighbours copied to a follower, excluding next hops.
-    pub most_neighbours: usize,
+    #[serde(rename = "most_neighbours")]
+    pub neighbour_limit: usize,
     /// How many neighbours are not copied because of `most_neighbours`; 0 unless the mode is `all`.
     pub left_out: usize,
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
-    pub moving: Vec<FlappingNeighbour>,
+    #[serde(rename = "moving")]
+    pub flapping_neighbours: Vec<FlappingNeighbour>,
     /// The number of `MAC_Binding` rows across this bridge's routers.
     pub rows: usize,
     /// Which followers get rows.
@@ -53,20 +55,6 @@ pub struct Status {
     pub clock: ClockState,
     /// Cumulative counters since the mirror started.
     pub counters: Counters,
-}
-
-impl Status {
-    /// The maximum number of neighbours copied to a follower.
-    #[must_use]
-    pub const fn neighbour_limit(&self) -> usize {
-        self.most_neighbours
-    }
-
-    /// The first ten neighbours whose MAC keeps changing.
-    #[must_use]
-    pub fn flapping_neighbours(&self) -> &[FlappingNeighbour] {
-        &self.moving
-    }
 }
 
 /// How this node's wall clock relates to the timestamps that others write.

@@ -28,35 +28,18 @@ pub struct Status {
     /// Rows on our ports with an unparseable address. These are never modified.
     pub unreadable: usize,
     /// Foreign rows that map a node to the wrong MAC on a follower. These are never modified.
-    pub in_the_way: usize,
+    #[serde(rename = "in_the_way")]
+    pub conflicting_rows: usize,
     /// Whether any changes are still being collected, or are queued for a transaction.
     pub waiting: bool,
     /// The number of transactions in flight.
     pub in_flight: usize,
     /// Rows in backoff, because the server refused them or another client keeps changing them.
-    pub held: usize,
+    #[serde(rename = "held")]
+    pub rows_in_backoff: usize,
     /// Ports where inserts are suspended because the port was missing during the last attempt.
-    pub barred_ports: usize,
+    #[serde(rename = "barred_ports")]
+    pub ports_in_backoff: usize,
     /// Cumulative counters since the agent started.
     pub counters: Counters,
-}
-
-impl Status {
-    /// The number of foreign rows that map a node to the wrong MAC.
-    #[must_use]
-    pub const fn conflicting_rows(&self) -> usize {
-        self.in_the_way
-    }
-
-    /// The number of refused or contested rows that await a retry.
-    #[must_use]
-    pub const fn rows_in_backoff(&self) -> usize {
-        self.held
-    }
-
-    /// The number of ports where inserts are suspended.
-    #[must_use]
-    pub const fn ports_in_backoff(&self) -> usize {
-        self.barred_ports
-    }
 }

@@ -144,7 +144,7 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
     // The southbound database still holds an earlier router with this name.
     // northd 23.03 would attach a leftover row to the old router's port and then be unable to
     // delete it.
-    if local.has_stale_datapath() {
+    if local.has_stale_datapath {
         return Treatment::Recreated;
     }
     let is_default_network = local.network.is_none();

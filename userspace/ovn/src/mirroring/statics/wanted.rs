@@ -31,16 +31,10 @@ pub struct BridgeBindings {
     /// deleted.
     pub bindings: BTreeMap<IpAddr, WantedBinding>,
     /// This node's addresses on the bridge's network, which all of its routers share.
-    pub own: BTreeSet<IpAddr>,
+    pub own_addresses: BTreeSet<IpAddr>,
 }
 
 impl BridgeBindings {
-    /// This node's addresses on the bridge's network.
-    #[must_use]
-    pub const fn own_addresses(&self) -> &BTreeSet<IpAddr> {
-        &self.own
-    }
-
     /// The addresses for which every follower gets a row.
     fn bound_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.bindings
@@ -58,7 +52,7 @@ impl BridgeBindings {
     /// Returns the addresses that the mirror must skip: local addresses and statically bound ones.
     #[must_use]
     pub fn unmirrored_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
-        let mut addresses = self.own.clone();
+        let mut addresses = self.own_addresses.clone();
         if strategy == Strategy::Static {
             addresses.extend(self.bound_addresses());
         }
@@ -410,7 +404,7 @@ impl<'a> Planner<'a> {
         }
         BridgeBindings {
             bindings: claims.into_bindings(&mut self.warnings),
-            own: network.local_ips,
+            own_addresses: network.local_ips,
         }
     }
 

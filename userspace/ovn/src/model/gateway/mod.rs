@@ -56,7 +56,7 @@ impl Gateway {
     pub fn for_group(group: &BridgeGroup) -> Self {
         Self {
             mac: group.bridge_mac,
-            host_mac: group.mismatched_host_mac(),
+            host_mac: group.mismatched_host_mac,
             vlan: group.gateway_vlan.unwrap_or_default(),
             on_link: Arc::clone(&group.on_link),
             next_hop_kinds: NextHops::default(),

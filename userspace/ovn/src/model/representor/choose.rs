@@ -209,7 +209,7 @@ impl Representors {
             let SwitchPort { switch, name } = self.switch_port(interface)?;
             let is_uplink_known = !uplink_switches.is_empty();
             let is_on_other_switch = is_uplink_known && !uplink_switches.contains(&switch);
-            let (rank, simulated_name) = match name.endpoint() {
+            let (rank, simulated_name) = match name.endpoint {
                 PortEndpoint::Outside(_) => return None,
                 PortEndpoint::Pf(_) => (Rank::Pf, None),
                 PortEndpoint::Vf(..) | PortEndpoint::Sf(..) => (Rank::VfOrSf, None),

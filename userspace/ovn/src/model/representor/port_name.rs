@@ -14,7 +14,8 @@ pub struct PortName {
     /// The controller number, from a prefix such as `c1`. Nonzero values refer to the DPU's host.
     pub controller: Option<u32>,
     /// What the port is connected to.
-    pub leads_to: PortEndpoint,
+    #[serde(rename = "leads_to")]
+    pub endpoint: PortEndpoint,
 }
 
 /// The endpoint that an embedded switch port is connected to.
@@ -66,7 +67,7 @@ impl PortName {
         };
         Some(Self {
             controller,
-            leads_to: endpoint,
+            endpoint,
         })
     }
 
@@ -76,24 +77,20 @@ impl PortName {
         let (pf, index) = text.strip_prefix("rep")?.split_once('-')?;
         Some(Self {
             controller: None,
-            leads_to: PortEndpoint::Simulated(number(pf)?, number(index)?),
+            endpoint: PortEndpoint::Simulated(number(pf)?, number(index)?),
         })
-    }
-
-    pub(crate) const fn endpoint(self) -> PortEndpoint {
-        self.leads_to
     }
 
     /// Returns `true` if the port connects to the host or one of its guests.
     #[must_use]
     pub const fn is_representor(self) -> bool {
-        !matches!(self.endpoint(), PortEndpoint::Outside(_))
+        !matches!(self.endpoint, PortEndpoint::Outside(_))
     }
 }
 
 impl fmt::Display for PortName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.endpoint() {
+        match self.endpoint {
             PortEndpoint::Outside(port) => write!(f, "physical port {port}")?,
             PortEndpoint::Pf(pf) => write!(f, "PF {pf}")?,
             PortEndpoint::Vf(Some(pf), vf) => write!(f, "VF {vf} of PF {pf}")?,

@@ -26,7 +26,8 @@ pub struct BridgeGroup {
     /// the bridge's MAC changes and the routers keep the old one. Always `None` if the host is
     /// behind another port.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub other_mac: Option<Mac>,
+    #[serde(rename = "other_mac")]
+    pub mismatched_host_mac: Option<Mac>,
     /// `Bridge.datapath_type`: empty or `system` for the kernel datapath, else `netdev` or `doca`.
     pub datapath_type: Arc<str>,
     /// The host-facing port.
@@ -66,15 +67,9 @@ pub struct BridgeGroup {
 }
 
 impl BridgeGroup {
-    /// Returns the MAC of the bridge's local port, if it differs from the routers'.
-    #[must_use]
-    pub const fn mismatched_host_mac(&self) -> Option<Mac> {
-        self.other_mac
-    }
-
     #[cfg(any(test, feature = "fixtures"))]
     pub const fn set_mismatched_host_mac(&mut self, mac: Option<Mac>) {
-        self.other_mac = mac;
+        self.mismatched_host_mac = mac;
     }
 
     /// Returns the policy used to validate ARP and NDP frames on this bridge.

@@ -193,7 +193,7 @@ impl Builder<'_> {
             on_link: Arc::new(on_link),
             bridge: Arc::clone(bridge),
             bridge_mac,
-            other_mac: local_port_mac
+            mismatched_host_mac: local_port_mac
                 .filter(|mac| *mac != bridge_mac && host == HostEndpoint::Local),
             datapath_type,
             host,

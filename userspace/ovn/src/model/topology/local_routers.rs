@@ -24,20 +24,13 @@ pub struct LocalRouter {
     pub port_row: Uuid,
     /// Set if the southbound port still belongs to a deleted router with the same name that northd
     /// has yet to clean up.
-    pub is_former_in_southbound: bool,
+    pub has_stale_datapath: bool,
     /// The external port's addresses in sorted order, excluding any that failed to parse.
     pub networks: Vec<Prefix>,
     /// The bridge that the router's physical network maps to in `ovn-bridge-mappings`.
     pub bridge: Option<Arc<str>>,
     /// Whether the network uses a dedicated uplink (OKEP-6019) rather than the default bridge.
     pub has_uplink: bool,
-}
-
-impl LocalRouter {
-    /// Whether the southbound port still belongs to a deleted router with the same name.
-    pub(crate) const fn has_stale_datapath(&self) -> bool {
-        self.is_former_in_southbound
-    }
 }
 
 /// Returns the local gateway routers that have an external port, sorted by name.
@@ -68,7 +61,7 @@ pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
             network: network.cloned(),
             port: Arc::clone(&port.name),
             port_row,
-            is_former_in_southbound: has_stale_datapath,
+            has_stale_datapath,
             networks: builder.parse_networks(port),
             bridge: physical.and_then(|physical| builder.mappings.get(&**physical).cloned()),
             // A network with its own uplink shares its name with its physical network.

@@ -7,7 +7,7 @@ impl BridgeGroup {
     /// different MACs.
     #[must_use]
     pub fn describe_mac_mismatch(&self) -> Option<(String, String)> {
-        let local_port_mac = self.mismatched_host_mac()?;
+        let local_port_mac = self.mismatched_host_mac?;
         let router_mac = self.bridge_mac;
         let description = format!(
             "its own port has the MAC {local_port_mac}, its gateway routers still have \

@@ -38,9 +38,9 @@ pub(super) enum Origin {
 impl From<MessageRole> for Origin {
     fn from(role: MessageRole) -> Self {
         match role {
-            MessageRole::REQUEST => Self::Request,
-            MessageRole::REPLY => Self::Reply,
-            MessageRole::ANNOUNCEMENT => Self::Announcement,
+            MessageRole::Request => Self::Request,
+            MessageRole::Reply => Self::Reply,
+            MessageRole::Announcement => Self::Announcement,
         }
     }
 }

@@ -326,7 +326,7 @@ impl Resolver {
         };
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let mac = Mac(sender.mac);
-        let is_request = sender.role() == MessageRole::REQUEST;
+        let is_request = sender.role == MessageRole::Request;
         let is_secondary_port = self
             .group
             .secondary
@@ -335,7 +335,7 @@ impl Resolver {
         let origin = if is_secondary_port {
             Origin::OtherPort
         } else {
-            Origin::from(sender.role())
+            Origin::from(sender.role)
         };
 
         let claim = Announcement::parse(&frame);

@@ -54,7 +54,7 @@ impl BridgePlan {
         self.static_fdb.as_ref().filter(|planned| {
             !entries.iter().any(|entry| {
                 entry.is_static
-                    && entry.port == Some(planned.openflow_port())
+                    && entry.port == Some(planned.openflow_port)
                     && entry.vlan == planned.vlan
                     && entry.mac == planned.mac
             })

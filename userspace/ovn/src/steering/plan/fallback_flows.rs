@@ -151,7 +151,7 @@ impl BridgePlan {
             return Vec::new();
         }
 
-        let host_port = host_entry.openflow_port();
+        let host_port = host_entry.openflow_port;
         let from_host = Match {
             in_port: Some(host_port),
             dl_src: Some(host_entry.mac),

@@ -115,7 +115,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
 fn static_fdb(group: &BridgeGroup) -> StaticFdb {
     StaticFdb {
         port: Arc::clone(group.host.representor().unwrap_or(&group.bridge)),
-        leads_to: host_port(&group.host),
+        openflow_port: host_port(&group.host),
         vlan: group.gateway_vlan.unwrap_or(0),
         mac: group.bridge_mac,
     }

@@ -12,17 +12,9 @@ pub struct StaticFdb {
     /// The port name, or the bridge name for `LOCAL`.
     pub port: Arc<str>,
     /// The OpenFlow number of `port` (or `LOCAL`), which is how FDB listings identify it.
-    pub leads_to: Port,
+    pub openflow_port: Port,
     /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
     /// The entry's MAC.
     pub mac: Mac,
-}
-
-impl StaticFdb {
-    /// The OpenFlow port that the entry points to.
-    #[must_use]
-    pub const fn openflow_port(&self) -> Port {
-        self.leads_to
-    }
 }

@@ -164,7 +164,7 @@ impl Bridge<'_> {
             || (!has_plan && is_steered_by_others(&installed));
         let mut difference = Difference {
             taken_over,
-            ovnkube_flows: if has_plan && self.desired.is_complete_mode() {
+            ovnkube_flows: if has_plan && self.desired.is_complete_mode {
                 manager_flows(&installed)
             } else {
                 None
@@ -269,7 +269,7 @@ impl Bridge<'_> {
     /// Whether to wait for ovnkube-node to install its flows first. This applies in overlay mode on
     /// the default network's bridge.
     const fn must_install_after_manager(&self) -> bool {
-        self.desired.carries_default_network() && !self.desired.is_complete_mode()
+        self.desired.carries_default_network() && !self.desired.is_complete_mode
     }
 
     /// Whether ovnkube-node has yet to install its flows; see [`awaits_manager`]. The flows from the

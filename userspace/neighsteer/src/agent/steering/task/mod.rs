@@ -227,7 +227,7 @@ impl BridgeTask {
         let difference = bridge.write(difference).await?;
         if has_flows && !self.is_installed {
             self.is_installed = true;
-            let shares_bridge_with_manager = !self.desired.alone;
+            let shares_bridge_with_manager = !self.desired.is_complete_mode;
             if shares_bridge_with_manager {
                 // Rewrite the flows, since a previous agent may have encoded them differently
                 // or given them a timeout.

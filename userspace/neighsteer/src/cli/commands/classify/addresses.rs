@@ -32,7 +32,7 @@ impl Addresses {
             sender_ip: sender.map(|sender| Ipv6Addr::from(sender.address).to_canonical()),
             sender_mac: sender.map(|sender| Mac(sender.mac)),
             target_ip: message.target(&frame),
-            role: sender.map(|sender| sender.role()),
+            role: sender.map(|sender| sender.role),
         }
     }
 
@@ -49,8 +49,8 @@ impl fmt::Display for Addresses {
         };
         match self.target_ip {
             Some(target) => write!(f, "who-has {target} tell {ip} ({mac})"),
-            None if self.role == Some(MessageRole::REQUEST) => write!(f, "from {ip} ({mac})"),
-            None if self.role == Some(MessageRole::ANNOUNCEMENT) => {
+            None if self.role == Some(MessageRole::Request) => write!(f, "from {ip} ({mac})"),
+            None if self.role == Some(MessageRole::Announcement) => {
                 write!(f, "{ip} is at {mac}, to all")
             }
             None => write!(f, "{ip} is at {mac}"),

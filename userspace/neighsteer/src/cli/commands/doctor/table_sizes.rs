@@ -42,7 +42,7 @@ pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, 
             && let Some(fdb) = fdb_size(&stats)
         {
             let check = format!("FDB of {}", group.bridge);
-            let capacity = fdb.capacity();
+            let capacity = fdb.capacity;
             let found = format!("{} of {capacity} entries (mac-table-size)", fdb.entries);
             if fdb.is_nearly_full() {
                 let advice = format!(

@@ -242,7 +242,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
         count(mirror.followers, "follower"),
         count(mirror.rows, "MAC_Binding row"),
     ));
-    let requests = mirror.counters.requests();
+    let requests = mirror.counters.requests;
     if requests > 0 {
         lines.push(format!(
             "followers have sent {requests} ARP requests and NS since startup, with {} currently \
@@ -261,7 +261,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
             "a requested row is written within {median} ms (median) or {p99} ms (p99)"
         ));
     }
-    for flapping in mirror.flapping_neighbours() {
+    for flapping in &mirror.flapping_neighbours {
         let [first, second] = flapping.macs;
         lines.push(format!(
             "{} moves between {first} and {second}",

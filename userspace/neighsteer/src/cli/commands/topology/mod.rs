@@ -158,7 +158,7 @@ fn heading(group: &BridgeGroup) -> String {
         (false, false) => "no address",
     };
     let addresses = group.node_addresses.iter().map(ToString::to_string);
-    let local_port_mac = match group.mismatched_host_mac() {
+    let local_port_mac = match group.mismatched_host_mac {
         Some(mac) => format!(" (its local port has {mac})"),
         None => String::new(),
     };

@@ -137,7 +137,7 @@ async fn trace(
     Ok(Report {
         bridge: group.bridge.clone(),
         in_port: names.name(in_port),
-        untraced_parts: fields.unparsed_parts().to_vec(),
+        untraced_parts: fields.unparsed_parts.to_vec(),
         frame: hex(frame),
         classifier: verdict.into(),
         disagreements: disagreements(traced_frame, &translation, &deliveries),

@@ -44,7 +44,7 @@ fn report(bytes: &[u8]) -> Report {
     Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
-        untraced_parts: Fields::from_frame(bytes).unparsed_parts().to_vec(),
+        untraced_parts: Fields::from_frame(bytes).unparsed_parts.to_vec(),
         frame: hex(bytes),
         classifier: verdict.into(),
         disagreements: disagreements(traced_frame, &translation, &seen_by),

@@ -218,16 +218,15 @@ impl Mirror {
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
         let (excluded_neighbours, _limit) = self.excluded_count_and_limit();
 
-        // The field names are those of the JSON, so some differ from the names used here.
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_binding_count(),
             // The neighbour limit, and how many neighbours it excludes.
-            most_neighbours: self.admission.max,
+            neighbour_limit: self.admission.max,
             left_out: excluded_neighbours,
-            moving: self.flapping_neighbours(now),
+            flapping_neighbours: self.flapping_neighbours(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
             mode: self.mode_status(),

@@ -279,11 +279,11 @@ impl StaticBindings {
             rows: self.table.len(),
             ours: our_rows,
             unreadable: self.unparseable_rows.len(),
-            in_the_way: self.conflicting_rows().count(),
+            conflicting_rows: self.conflicting_rows().count(),
             waiting: self.has_queued_work(),
             in_flight: self.writer.in_flight().count(),
-            held: rows_in_backoff,
-            barred_ports: ports_in_backoff,
+            rows_in_backoff,
+            ports_in_backoff,
             counters: self.counters,
         }
     }

@@ -152,7 +152,7 @@ fn only_node_addresses_on_local_subnets_are_bound() {
     // Without static bindings, only the local node's addresses are excluded.
     assert_eq!(
         bindings.unmirrored_addresses(Strategy::Asked),
-        *bindings.own_addresses()
+        bindings.own_addresses
     );
 }
 

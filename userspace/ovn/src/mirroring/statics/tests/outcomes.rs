@@ -30,7 +30,7 @@ fn unseen_duplicate_does_not_block_other_rows() {
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_B));
-        assert_eq!(harness.machine.status(harness.now).rows_in_backoff(), 1);
+        assert_eq!(harness.machine.status(harness.now).rows_in_backoff, 1);
         // Once the monitor reports the row, it is corrected as usual.
         harness.server.outbox.push_back(notification);
         harness.advance_ms(1_000);
@@ -66,7 +66,7 @@ fn deleted_port_is_skipped_until_it_reappears() {
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(GREEN, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), None);
-        assert_eq!(harness.machine.status(harness.now).ports_in_backoff(), 1);
+        assert_eq!(harness.machine.status(harness.now).ports_in_backoff, 1);
         // Recreate the port with the same name and a new UUID.
         let mut targets = harness.targets.clone();
         let new_uuid = uuid(77);
@@ -74,7 +74,7 @@ fn deleted_port_is_skipped_until_it_reappears() {
         harness.set_targets(targets);
         harness.advance_ms(1_000);
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
-        assert_eq!(harness.machine.status(harness.now).ports_in_backoff(), 0);
+        assert_eq!(harness.machine.status(harness.now).ports_in_backoff, 0);
     }
 }
 
@@ -146,7 +146,7 @@ fn late_notification_of_own_write_is_not_contention() {
         harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, other)])));
         while harness.deliver_next() {}
         assert_eq!(harness.machine.counters.contested, 0);
-        assert_eq!(harness.machine.status(harness.now).rows_in_backoff(), 0);
+        assert_eq!(harness.machine.status(harness.now).rows_in_backoff, 0);
     }
     harness.advance_ms(1_000);
     assert_eq!(

@@ -124,10 +124,10 @@ fn flows_or_static_entry_name_the_host_port() {
 fn other_local_mac_is_a_mismatch_only_if_the_host_is_on_local() {
     let node = node_with_other_local_mac();
     let accelerated = group(&node, None, &[PF1], &[PF1]).unwrap();
-    assert_eq!(accelerated.mismatched_host_mac(), None);
+    assert_eq!(accelerated.mismatched_host_mac, None);
     assert_eq!(accelerated.other_ports, ["pf0hpf".into()]);
     let plain = group(&node, None, &[LOCAL], &[LOCAL]).unwrap();
-    assert!(plain.mismatched_host_mac().is_some());
+    assert!(plain.mismatched_host_mac.is_some());
 }
 
 #[test]

@@ -138,7 +138,7 @@ fn static_fdb_entry_must_point_to_representor() {
     let plan = plan(group, steering_on(), Install::Overlay);
     let planned = plan.static_fdb.clone().unwrap();
     assert_eq!(&*planned.port, "pf0hpf");
-    let Port::Number(ofport) = planned.openflow_port() else {
+    let Port::Number(ofport) = planned.openflow_port else {
         panic!("the FDB entry should point to a numbered port: {planned:?}");
     };
     let entry = |port| FdbEntry {

@@ -74,7 +74,7 @@ prop_compose! {
         BridgeGroup {
             bridge: "breth0".into(),
             bridge_mac: Mac(mac),
-            other_mac: None,
+            mismatched_host_mac: None,
             datapath_type: "".into(),
             host: if on_dpu {
                 HostEndpoint::Representor {

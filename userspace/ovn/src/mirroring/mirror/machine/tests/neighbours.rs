@@ -137,7 +137,7 @@ fn flooded_harness() -> Harness {
 fn queue_is_bounded_during_neighbour_flood() {
     let harness = flooded_harness();
     let status = harness.mirror.status(harness.now);
-    assert_eq!(status.neighbour_limit(), 500);
+    assert_eq!(status.neighbour_limit, 500);
 
     // A quarter of the limit is reserved for MACs with few addresses. That leaves 375 slots, one of
     // which was taken before the flood.
@@ -220,7 +220,7 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
     let written = flap_mac(&mut harness, "192.0.2.1", 6_001);
     assert!((4..=20).contains(&written), "{written}");
     let status = harness.mirror.status(harness.now);
-    let flapping = status.flapping_neighbours();
+    let flapping = status.flapping_neighbours;
     let [FlappingNeighbour { macs, moves, .. }] = flapping[..] else {
         panic!("{flapping:?}");
     };
@@ -229,7 +229,7 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
     harness.advance_ms(60_000);
     harness.commit_all();
     harness.assert_mirrored("192.0.2.1", "src", &["a"]);
-    assert_eq!(harness.mirror.status(harness.now).flapping_neighbours(), []);
+    assert_eq!(harness.mirror.status(harness.now).flapping_neighbours, []);
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn broadcast_request_for_known_neighbour_is_probe() {
     harness.request("a", IP);
     let counters = &harness.mirror.counters;
     assert_eq!(counters.probes, 1);
-    assert_eq!(counters.requests(), 0);
+    assert_eq!(counters.requests, 0);
 }
 
 #[test]
