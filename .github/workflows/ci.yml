@@ -47,8 +47,6 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # `lint api` compares the crates with those of the last release.
-          fetch-depth: 0
           persist-credentials: false
       - name: Let root read the runner's clone
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

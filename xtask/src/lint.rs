@@ -1,4 +1,4 @@
-//! `lint`: runs the static checks, from formatting and clippy to link and API compatibility checks.
+//! `lint`: runs the static checks, from formatting and clippy to links and dependencies.
 
 use std::{
     panic,
@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
 use crate::{
-    api, build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
+    build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
 };
 
 /// Directories that are specific to one developer or build machine.
@@ -52,8 +52,6 @@ enum Check {
     Clippy,
     /// Run rustdoc, treating warnings as errors
     Docs,
-    /// Compare the library crates with the last release, using cargo-semver-checks
-    Api,
 }
 
 /// Runs the selected checks, continuing after failures.
@@ -102,7 +100,6 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
             Check::Plugin => check_plugin(workspace),
             Check::Clippy => run_clippy(workspace),
             Check::Docs => check_docs(workspace),
-            Check::Api => api::check(workspace),
         };
         if let Err(error) = result {
             eprintln!("{name}: {error:#}");

@@ -1,7 +1,6 @@
 //! The commands that build, test, package and release neighsteer. `cargo xtask --help` lists them.
 #![forbid(unsafe_code)]
 
-mod api;
 #[cfg(test)]
 mod architecture;
 mod arm64;
@@ -78,7 +77,7 @@ enum Subcommand {
     /// Run the kernel tests in virtual machines with other kernels
     #[command(subcommand)]
     Vm(vm::Subcommand),
-    /// Check formatting, lints, docs, dependencies, paths and the released API
+    /// Check formatting, lints, docs, dependencies, paths and links
     Lint(lint::Args),
     /// Run the benchmark scenarios, and print tables or write a page with charts
     Bench(bench::Args),

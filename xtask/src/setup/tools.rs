@@ -15,9 +15,6 @@ pub(crate) const BPF_LINKER_VERSION: &str = "0.13.0";
 /// The cargo-deny version to install. Any existing version from the same series is also accepted.
 const CARGO_DENY_VERSION: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
-/// Pinned exactly, because lints change between releases and each release supports only a few
-/// rustdoc JSON versions.
-const CARGO_SEMVER_CHECKS_VERSION: &str = "0.51.0";
 
 /// Returns the path to cargo-deny, building it unless a compatible version is installed.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
@@ -26,20 +23,6 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
         return Ok(PathBuf::from("cargo-deny"));
     }
     install(workspace, "cargo-deny", CARGO_DENY_VERSION, None)
-}
-
-/// Returns the path to cargo-semver-checks, building it unless the pinned version is installed.
-pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let name = "cargo-semver-checks";
-    let found = exec::capture(Command::new(name).arg("--version"));
-    if found.is_ok_and(|output| {
-        output
-            .split_whitespace()
-            .eq([name, CARGO_SEMVER_CHECKS_VERSION])
-    }) {
-        return Ok(PathBuf::from(name));
-    }
-    install(workspace, name, CARGO_SEMVER_CHECKS_VERSION, None)
 }
 
 /// Locks and returns a tool's directory in the XDG cache, falling back to the target directory.
@@ -94,8 +77,6 @@ pub(super) fn install(
         .args(["install", name, "--version", version])
         .args(["--locked", "--force", "--debug", "--root"])
         .arg(&folder)
-        // Otherwise cargo-semver-checks optimises its 300 dependencies even in debug builds.
-        .args(["--config", r#"profile.dev.package."*".opt-level=0"#])
         .args([
             "--config",
             r#"profile.dev.package."*".debug-assertions=false"#,
