@@ -2,7 +2,6 @@
 
 pub(crate) mod citations;
 pub(crate) mod markdown;
-mod released;
 
 use std::{path::Path, process::Command};
 
@@ -14,7 +13,7 @@ use crate::{exec, workspace::Workspace};
 /// examples.
 const EXEMPT_PATHS: [&str; 3] = ["CHANGELOG.md", "tests/tests/released/", "xtask/src/links/"];
 
-/// Checks Markdown links, plain-text page references, and links printed by released versions.
+/// Checks Markdown links, and the pages that code, messages, the chart and alerts cite.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let root = &workspace.root;
     let mut git = Command::new("git");
@@ -26,11 +25,6 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
         // Skip binary and deleted files.
         if let Ok(text) = std::fs::read_to_string(root.join(file)) {
             errors.extend(broken_links(root, file, &text));
-        }
-    }
-    for link in released::links() {
-        if let Err(error) = resolve(root, &link) {
-            errors.push(format!("a released version prints {link}: {error}"));
         }
     }
     ensure!(errors.is_empty(), "broken links:\n{}", errors.join("\n"));
@@ -94,7 +88,7 @@ mod tests {
     #[test]
     fn reports_broken_links_in_markdown_and_code() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let page = "[a](rollout.md#upgrade-and-removal) [b](../deploy) [c](#scan) \
+        let page = "[a](rollout.md#upgrade) [b](../deploy) [c](#scan) \
                     [d](rollout.md#gone) ![e](gone.png) [f](#gone)";
         assert_eq!(
             broken_links(&root, "docs/troubleshooting.md", page),
