@@ -9,9 +9,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
-use crate::{
-    build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
-};
+use crate::{build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace};
 
 /// Directories that are specific to one developer or build machine.
 const LOCAL_FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];

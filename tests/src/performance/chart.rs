@@ -63,9 +63,7 @@ fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
     let [orange, purple, blue, green, grey] = SERIES;
     let (colour, marker) = match name {
         variant::NO_AGENT => (orange, TRIANGLE_UP),
-        variant::REFERENCE | variant::ASKED_TOGETHER | "OVN 23.03" | "the same in C" => {
-            (purple, SQUARE)
-        }
+        variant::REFERENCE | "OVN 23.03" | "the same in C" => (purple, SQUARE),
         variant::ON_DEMAND | "neighsteer, XDP" => (green, DIAMOND),
         variant::NO_REDIRECT | variant::OBSERVER => (grey, TRIANGLE_RIGHT),
         _ if variant::BASELINES.contains(&name) => (grey, TRIANGLE_DOWN),

@@ -22,8 +22,7 @@ pub struct Figure {
     pub spread: Option<[f64; 2]>,
     /// The number of rounds. Each has a new lab, and contributes the median of its samples.
     pub rounds: usize,
-    /// The number of samples in all rounds. Older files have this number in `rounds`.
-    #[serde(default)]
+    /// The number of samples in all rounds.
     pub samples: usize,
     /// The seconds after which the bench ended a wait, if it ended any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -162,20 +161,6 @@ impl Figure {
             });
         }
         merged
-    }
-
-    /// Fills in what an older file lacks. Such a run had one round, and only a note told when the
-    /// bench had ended a wait.
-    pub(super) fn upgrade(&mut self) {
-        if self.samples > 0 {
-            return;
-        }
-        self.samples = self.rounds.max(1);
-        self.rounds = 1;
-        self.over_seconds = self.note.as_ref().and_then(|note| {
-            let (_, rest) = note.split_once(" after ")?;
-            rest.split_once(" s ")?.0.parse().ok()
-        });
     }
 
     /// The text that stands for the median if there is none.

@@ -1,15 +1,14 @@
-//! Renders the benchmark report, either as an abridged Markdown page for the manual or as a
-//! standalone HTML page with every table.
+//! Renders the benchmark report as a Markdown page for the manual, or as a standalone HTML page.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
-    Chart, SCENARIOS, Scenario, chart,
+    SCENARIOS, Scenario, chart,
     figure::format_number,
     run::{DOCS_DIR, Run},
-    scenarios::{MANUAL_CHARTS, README_CHARTS, SUMMARY_ROWS},
+    scenarios::{README_CHARTS, SUMMARY_ROWS},
     table::{LEGEND, Table, tables},
     variant,
 };
@@ -19,17 +18,6 @@ const METHOD_INTRO: &str = "\
 [Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
 The labs use Open vSwitch's userspace datapath. Times and CPU use will differ with the kernel datapath.
 
-";
-
-const MORE_FIGURES_SECTION: &str = "\
-## More figures
-
-The full report also covers the cost of mirroring, startup, static bindings and large clusters.
-This command writes it to `target/performance/index.html`, without measuring:
-
-```console
-cargo xtask bench --report --from docs/reference/performance/run.json
-```
 ";
 
 const VARIANTS_TABLE: &str = "\
@@ -55,24 +43,10 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 </style>
 "#;
 
-/// Selects which tables to include in a report.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Edition {
-    /// Only the tables in [`MANUAL_CHARTS`].
-    Manual,
-    Complete,
-}
-
-impl Edition {
-    fn includes(self, chart: &Chart) -> bool {
-        self == Self::Complete || MANUAL_CHARTS.contains(&chart.name)
-    }
-}
-
 /// Renders docs/reference/performance.md and its images, keyed by path.
 pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
-    let text = report(run, Edition::Manual, |Scenario { name, title, .. }, svg| {
+    let text = report(run, METHOD_INTRO, |Scenario { name, title, .. }, svg| {
         documents.insert(format!("{DOCS_DIR}/{name}.svg"), svg);
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
@@ -91,11 +65,13 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(documents)
 }
 
-/// Renders the full report as a self-contained HTML page.
+/// Renders the report as a self-contained HTML page.
 pub(super) fn html(run: &Run) -> anyhow::Result<String> {
-    let text = report(run, Edition::Complete, |_, svg| {
-        format!("<div>{}</div>", svg.trim_end())
-    })?;
+    let text = report(
+        run,
+        /* intro */ "",
+        |_, svg| format!("<div>{}</div>", svg.trim_end()),
+    )?;
     let mut page = HTML_HEAD.to_owned();
     push_html(&mut page, Parser::new_ext(&text, Options::ENABLE_TABLES));
     Ok(page + "</html>\n")
@@ -105,7 +81,7 @@ pub(super) fn html(run: &Run) -> anyhow::Result<String> {
 /// charts.
 fn report(
     run: &Run,
-    edition: Edition,
+    intro: &str,
     mut embed_svg: impl FnMut(&Scenario, String) -> String,
 ) -> anyhow::Result<String> {
     let mut text = "# Performance\n\n".to_owned();
@@ -115,46 +91,27 @@ fn report(
     write_version(&mut text, run)?;
     write_summary(&mut text, run)?;
 
-    let intro = match edition {
-        Edition::Manual => METHOD_INTRO,
-        Edition::Complete => "",
-    };
     write!(text, "## Method\n\n{intro}| | |\n| --- | --- |\n")?;
     for (name, value) in run.metadata() {
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
     write!(text, "\n{LEGEND}\n\n{VARIANTS_TABLE}")?;
 
-    let (visible, hidden): (Vec<_>, Vec<_>) = run
-        .scenarios()
-        .partition(|scenario| scenario.charts.iter().any(|chart| edition.includes(chart)));
-    for scenario in visible {
+    for scenario in run.scenarios() {
         let Scenario { name, title, .. } = scenario;
         writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
-        if edition == Edition::Complete && !scenario.details.is_empty() {
-            writeln!(text, "\n{}", scenario.details)?;
-        }
         writeln!(text, "\n`cargo xtask bench {name}` runs this scenario.")?;
         if let Some(origin) = run.origin(scenario) {
             writeln!(text, "\n**{}**", escape(&origin))?;
         }
         write_failures(&mut text, run, scenario)?;
-        let mut tables = tables(run, scenario);
-        tables.retain(|table| edition.includes(table.chart));
+        let tables = tables(run, scenario);
         if !tables.is_empty() {
             writeln!(text, "\n{}", embed_svg(scenario, chart::svg(&tables)?))?;
         }
         for table in &tables {
             write_table(&mut text, table)?;
         }
-    }
-
-    if edition == Edition::Manual {
-        write!(text, "\n{MORE_FIGURES_SECTION}")?;
-    }
-    // Report failures even for scenarios that this edition leaves out.
-    for scenario in hidden {
-        write_failures(&mut text, run, scenario)?;
     }
     Ok(text)
 }

@@ -25,29 +25,12 @@ pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
 const MAX_IDLE_CPU_PERCENT: f64 = 10.0;
 
 impl Run {
-    /// Parses `run.json`, including files written by older versions.
+    /// Parses `run.json`.
     ///
     /// # Errors
     /// If `text` is not valid JSON or does not match the schema.
     pub fn parse(text: &str) -> serde_json::Result<Self> {
-        let mut run: Self = serde_json::from_str(text)?;
-        // Replace labels from older versions with their current names.
-        for figure in &mut run.figures {
-            figure.upgrade();
-            let mut labels = vec![&mut figure.variant, &mut figure.unit];
-            if let X::Name(name) = &mut figure.x {
-                labels.push(name);
-            }
-            if let Some(note) = &mut figure.note {
-                labels.push(note);
-            }
-            for label in labels {
-                if let Some(current) = variant::renamed_label(&figure.scenario, label) {
-                    current.clone_into(label);
-                }
-            }
-        }
-        Ok(run.with_ratios())
+        serde_json::from_str(text).map(Self::with_ratios)
     }
 
     /// Fills in each figure's ratio to the baseline of its chart.

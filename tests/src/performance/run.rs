@@ -36,9 +36,8 @@ pub struct Run {
 pub struct Machine {
     /// The date of the run, e.g. `2026-12-31`.
     pub date: String,
-    /// The neighsteer version that was measured. Absent in older files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
+    /// The neighsteer version that was measured.
+    pub version: String,
     /// The commit that was measured.
     pub commit: String,
     /// The CPU model.
@@ -56,7 +55,6 @@ pub struct Machine {
     /// The OVN version.
     pub ovn: String,
     /// The OVN-Kubernetes release that the labs' bridges were modelled on.
-    #[serde(default = "default_ovnkube_release")]
     pub ovnkube: String,
     /// CPU usage before the run started, in percent.
     pub busy: f64,
@@ -65,16 +63,8 @@ pub struct Machine {
 impl Machine {
     /// Formats the version and commit that were measured.
     pub(super) fn revision(&self) -> String {
-        match &self.version {
-            Some(version) => format!("neighsteer {version} (commit {})", self.commit),
-            None => format!("commit {}", self.commit),
-        }
+        format!("neighsteer {} (commit {})", self.version, self.commit)
     }
-}
-
-/// The default for [`Machine::ovnkube`] when the field is missing.
-fn default_ovnkube_release() -> String {
-    "master".to_owned()
 }
 
 /// A measurement that failed.

@@ -13,12 +13,8 @@ pub const OBSERVER: &str = "neighsteer (observer)";
 pub const HEALING_ALONE: &str = "neighsteer (healing alone)";
 /// The host's own network stack.
 pub const LINUX: &str = "Linux";
-/// The agent with `--mirror all`. Only appears in older runs.
-pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
 pub const ON_DEMAND: &str = "neighsteer (asked)";
-/// [`ON_DEMAND`] with up to five UDNs pinging concurrently. Only appears in older runs.
-pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
 /// The agent with `--no-redirect`.
 pub const NO_REDIRECT: &str = "neighsteer (rows alone)";
 /// A no-op eBPF program.
@@ -27,19 +23,13 @@ pub const EMPTY: &str = "empty";
 pub const NO_PROGRAM: &str = "no program";
 /// Agent startup with an empty `MAC_Binding` table.
 pub const NO_ROWS: &str = "no rows";
-/// A lab without transit switches.
-pub const PLAIN_LAB: &str = "plain lab";
-/// Reading a database file with `ovsdb-tool` from Open vSwitch.
-pub const OVSDB_TOOL: &str = "ovsdb-tool query";
 /// The phases of agent startup.
 pub const START_PHASES: [&str; 3] = ["first frame counted", "steering", "converged"];
 /// The note added when Open vSwitch aborts translation of a frame.
 pub const OVER_LIMIT: &str = "Open vSwitch stopped at its limit of 4,096 resubmits";
 
 /// The variants that can serve as a baseline.
-pub(super) const BASELINES: [&str; 7] = [
-    NO_AGENT, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS, PLAIN_LAB, OVSDB_TOOL,
-];
+pub(super) const BASELINES: [&str; 5] = [NO_AGENT, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS];
 
 /// Returns a chart's candidate baselines in order of preference. The first one with data is used.
 ///
@@ -59,28 +49,10 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
 /// original order.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
     let order: Vec<_> = baselines(chart)
-        .chain([OBSERVER, NO_REDIRECT, DEFAULT, ALL, ON_DEMAND])
+        .chain([OBSERVER, NO_REDIRECT, DEFAULT, ON_DEMAND])
         .collect();
     order
         .iter()
         .position(|other| *other == variant)
         .unwrap_or(order.len())
-}
-
-/// Maps a label from an older run to its current name, or returns `None` if it has not changed.
-pub(super) fn renamed_label(chart: &str, label: &str) -> Option<&'static str> {
-    Some(match label {
-        "neighsteer" if !chart.starts_with("program-") => ALL,
-        "legacy" | "OVN alone" => NO_AGENT,
-        "mirror all" => ALL,
-        "mirror asked" => ON_DEMAND,
-        "usual way" => REFERENCE,
-        "no row" => NO_ROWS,
-        "the first frame is counted" => START_PHASES[0],
-        "it steers" => START_PHASES[1],
-        "nothing is left to do" => START_PHASES[2],
-        "Open vSwitch gave up at its limit" => OVER_LIMIT,
-        "% of a processor" => "% of a core",
-        _ => return None,
-    })
 }

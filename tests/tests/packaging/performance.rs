@@ -10,29 +10,28 @@ use neighsteer_tests::performance::{
     DOCS_DIR, Figure, RUN_FILE, Run, SCENARIOS, X, select, variant,
 };
 
-/// A small benchmark run that exercises every report feature. It uses labels written by an older
-/// version.
+/// A small benchmark run that exercises every report feature.
 const SMALL_RUN: &str = r#"{
   "machine": {
-    "date": "2026-12-31", "commit": "abc1234", "processor": "Some <processor>", "processors": 2, "memory_gb": 24,
-    "system": "Debian 12", "kernel": "6.1.0", "open_vswitch": "3.5.0", "ovn": "25.03.0", "busy": 3
+    "date": "2026-12-31", "version": "1.2.3", "commit": "abc1234", "processor": "Some <processor>", "processors": 2, "memory_gb": 24,
+    "system": "Debian 12", "kernel": "6.1.0", "open_vswitch": "3.5.0", "ovn": "25.03.0", "ovnkube": "v1.3", "busy": 3
   },
   "quick": true,
   "seconds": 540,
   "figures": [
-    {"scenario": "lookups", "variant": "legacy", "x": 5, "unit": "", "median": 250, "spread": [250, 250], "rounds": 3},
-    {"scenario": "lookups", "variant": "legacy", "x": 200, "unit": "", "median": 4097, "spread": [4097, 4097], "rounds": 3, "note": "Open vSwitch gave up at its limit"},
-    {"scenario": "lookups", "variant": "neighsteer", "x": 5, "unit": "", "median": 52, "spread": [52, 52], "rounds": 3},
-    {"scenario": "lookups", "variant": "neighsteer", "x": 200, "unit": "", "median": 52, "spread": [52, 53], "rounds": 3},
-    {"scenario": "vswitchd-cpu", "variant": "legacy", "x": 5, "unit": "s", "median": 2.5, "spread": [2.25, 2.75], "rounds": 3},
-    {"scenario": "vswitchd-cpu", "variant": "legacy", "x": 200, "unit": "s", "median": 91.2, "spread": [84, 98.5], "rounds": 3},
-    {"scenario": "vswitchd-cpu", "variant": "neighsteer", "x": 200, "unit": "s", "median": 0.9, "spread": [0.9, 0.9], "rounds": 3},
-    {"scenario": "gateway", "variant": "legacy", "x": 200, "unit": "ms", "median": null, "spread": null, "rounds": 3, "note": "81 of 201 routers"},
-    {"scenario": "gateway", "variant": "mirror all", "x": 200, "unit": "ms", "median": 31.5, "spread": [28, 44], "rounds": 3},
-    {"scenario": "program-tc", "variant": "empty", "x": "TCP/IPv4", "unit": "ns", "median": 9.5, "spread": [9.5, 9.5], "rounds": 20},
-    {"scenario": "program-tc", "variant": "neighsteer", "x": "TCP/IPv4", "unit": "ns", "median": 10.5, "spread": [10.5, 10.5], "rounds": 20}
+    {"scenario": "lookups", "variant": "no agent", "x": 5, "unit": "", "median": 250, "spread": [250, 250], "rounds": 1, "samples": 3},
+    {"scenario": "lookups", "variant": "no agent", "x": 200, "unit": "", "median": 4097, "spread": [4097, 4097], "rounds": 1, "samples": 3, "note": "Open vSwitch stopped at its limit of 4,096 resubmits"},
+    {"scenario": "lookups", "variant": "neighsteer (default)", "x": 5, "unit": "", "median": 52, "spread": [52, 52], "rounds": 1, "samples": 3},
+    {"scenario": "lookups", "variant": "neighsteer (default)", "x": 200, "unit": "", "median": 52, "spread": [52, 53], "rounds": 1, "samples": 3},
+    {"scenario": "vswitchd-cpu", "variant": "no agent", "x": 5, "unit": "s", "median": 2.5, "spread": [2.25, 2.75], "rounds": 1, "samples": 3},
+    {"scenario": "vswitchd-cpu", "variant": "no agent", "x": 200, "unit": "s", "median": 91.2, "spread": [84, 98.5], "rounds": 1, "samples": 3},
+    {"scenario": "vswitchd-cpu", "variant": "neighsteer (default)", "x": 200, "unit": "s", "median": 0.9, "spread": [0.9, 0.9], "rounds": 1, "samples": 3},
+    {"scenario": "failover", "variant": "no agent", "x": 200, "unit": "ms", "median": null, "spread": null, "rounds": 1, "samples": 3, "note": "81 of 201 routers"},
+    {"scenario": "failover", "variant": "neighsteer (default)", "x": 200, "unit": "ms", "median": 31.5, "spread": [28, 44], "rounds": 1, "samples": 3},
+    {"scenario": "program-tc", "variant": "empty", "x": "TCP/IPv4", "unit": "ns", "median": 9.5, "spread": [9.5, 9.5], "rounds": 1, "samples": 20},
+    {"scenario": "program-tc", "variant": "neighsteer", "x": "TCP/IPv4", "unit": "ns", "median": 10.5, "spread": [10.5, 10.5], "rounds": 1, "samples": 20}
   ],
-  "failures": [{"section": "rows", "what": "200 networks", "error": "timed out: <script> | [a](b)"}]
+  "failures": [{"section": "hosts", "what": "200 networks", "error": "timed out: <script> | [a](b)"}]
 }"#;
 
 fn bench(arguments: &[&str]) -> std::process::Output {
@@ -58,16 +57,6 @@ fn html_report_inlines_charts_and_escapes_text() {
     assert_eq!(page.matches("</svg></div>").count(), 3);
     assert!(page.contains("timed out: &lt;script&gt; | [a](b)"));
     assert!(!page.contains("<script") && !page.contains("<img"));
-}
-
-#[test]
-fn manual_omits_some_tables_but_lists_failures() {
-    let run = Run::parse(&SMALL_RUN.replace("program-tc", "program-xdp-ipv4")).unwrap();
-    let manual = &run.documents().unwrap()["docs/reference/performance.md"];
-    let table = "XDP program, time per IPv4 packet";
-    assert!(run.html().unwrap().contains(table));
-    assert!(!manual.contains(table));
-    assert!(manual.contains("**Not measured** (`rows`, 200 networks)"));
 }
 
 #[test]
@@ -164,9 +153,10 @@ fn carried_over_scenario_shows_original_commit() {
         run.carry_over(&earlier);
     }
     let page = &run.documents().unwrap()["docs/reference/performance.md"];
-    let versions = "commit third. Scenarios kept from commit abc1234: gateway, programs.";
+    let versions =
+        "(commit third). Scenarios kept from neighsteer 1.2.3 (commit abc1234): gateway, programs.";
     assert!(page.contains(versions), "{page}");
-    let origin_note = "another run: commit abc1234";
+    let origin_note = "another run: neighsteer 1.2.3 (commit abc1234)";
     assert_eq!(page.matches(origin_note).count(), 2);
     assert_eq!(run.html().unwrap().matches(origin_note).count(), 2);
     // The old gateway figure is kept, but the CPU figure belongs to the scenario that ran again.
@@ -175,7 +165,7 @@ fn carried_over_scenario_shows_original_commit() {
 }
 
 #[test]
-fn scenario_is_selected_by_full_partial_or_legacy_name() {
+fn scenario_is_selected_by_full_or_partial_name() {
     let selected = |name: &str| {
         select(&[name.to_owned()])
             .unwrap()
@@ -185,19 +175,7 @@ fn scenario_is_selected_by_full_partial_or_legacy_name() {
     for scenario in SCENARIOS {
         assert_eq!(selected(scenario.name), [scenario.name]);
     }
-    for (name, scenario) in [
-        ("gate", "gateway"),
-        ("asking", "pings"),
-        ("bpf", "programs"),
-        ("budget", "hosts"),
-        ("mirror", "rows"),
-        ("ovsdb", "rows"),
-        ("steering", "frames"),
-        ("versions", "pings"),
-        ("wire", "frames"),
-    ] {
-        assert_eq!(selected(name), [scenario]);
-    }
+    assert_eq!(selected("gate"), ["gateway"]);
     assert_eq!(select(&[]).unwrap().len(), SCENARIOS.len());
 }
 
@@ -275,13 +253,12 @@ fn readme_figures_match_committed_run() {
         }
     };
 
-    // A ping chart's name ends with the background load, so `-nothing` means an idle node.
     for (chart, decimals, unit, timeout) in [
         ("failover", 0_usize, "ms", "10 s"),
         ("stale-mac", 1, "s", "60 s"),
-        ("ping-paired-nothing", 0, "ms", "10 s"),
-        ("ping-together-nothing", 0, "ms", "10 s"),
-        ("ping-many-nothing", 0, "ms", "10 s"),
+        ("ping-paired", 0, "ms", "10 s"),
+        ("ping-together", 0, "ms", "10 s"),
+        ("ping-many", 0, "ms", "10 s"),
     ] {
         let cell = |variant: &str| match median(chart, variant, &network_count) {
             Some(value) => format!("{value:.decimals$} {unit}"),

@@ -13,7 +13,7 @@ pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
     let kilobytes = memory.split(' ').next().unwrap_or_default();
     Ok(Machine {
         date: command_output("date", &["-u", "+%F"])?,
-        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: command_output("git", &["describe", "--always", "--dirty"])
             .unwrap_or_else(|_| "unknown".to_owned()),
         processor: lookup(&read_file("/proc/cpuinfo")?, "model name", ':'),

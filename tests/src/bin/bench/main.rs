@@ -33,18 +33,15 @@ const CHECKPOINT_FILE: &str = "partial.json";
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
 struct Args {
-    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest,
-    /// busy, programs, gateway, healing, start, nodes, churn, zone, files
+    /// Run only the scenarios whose name contains this text: frames, pings, hosts, rest, busy,
+    /// programs, gateway, healing, start, nodes, churn
     #[arg(value_name = "SCENARIO", value_delimiter = ',')]
     names: Vec<String>,
-    /// The same as SCENARIO
-    #[arg(long, value_name = "SCENARIO", value_delimiter = ',', hide = true)]
-    only: Vec<String>,
     /// Use fewer sizes and rounds; finishes within 10 minutes unless --networks is given
     #[arg(long)]
     quick: bool,
     /// Measure with these numbers of UDNs
-    #[arg(long, alias = "udns", value_name = "NUMBER", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=500))]
+    #[arg(long, value_name = "NUMBER", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=500))]
     networks: Vec<u16>,
     /// OVN release [default: newest]
     #[arg(long, value_name = "RELEASE")]
@@ -65,7 +62,7 @@ struct Args {
     #[arg(long)]
     docs: bool,
     /// Read an earlier run from this file instead of measuring
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn", "ovnkube"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "networks", "ovn", "ovnkube"])]
     from: Option<PathBuf>,
     /// Take any scenarios that the new run lacks from this earlier run; the report shows which
     /// version they were measured with
@@ -83,17 +80,12 @@ impl Args {
 
 fn main() -> anyhow::Result<ExitCode> {
     let mut argv: Vec<_> = std::env::args_os().collect();
-    match argv.get_mut(1) {
-        // The benchmarks re-execute this binary to run the baseline mirror. The subcommand takes
-        // the place of the program name.
-        Some(word) if word == reference::COMMAND => {
-            argv.remove(0);
-            reference::run(reference::Args::parse_from(argv))?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        // Accept `report` as an alias of `--report`.
-        Some(word) if word == "report" => *word = "--report".into(),
-        _ => {}
+    // The benchmarks re-execute this binary to run the baseline mirror. The subcommand takes the
+    // place of the program name.
+    if argv.get(1).is_some_and(|word| word == reference::COMMAND) {
+        argv.remove(0);
+        reference::run(reference::Args::parse_from(argv))?;
+        return Ok(ExitCode::SUCCESS);
     }
 
     let args = Args::parse_from(argv);
@@ -147,13 +139,10 @@ fn load_run(file: &Path) -> anyhow::Result<(Run, String)> {
 
 /// Runs the benchmarks, returning both the results and their JSON encoding.
 fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
-    let names = [&args.names[..], &args.only].concat();
-    let mut scenarios = select(&names)?;
-    if args.quick && names.is_empty() && args.networks.is_empty() {
+    let mut scenarios = select(&args.names)?;
+    if args.quick && args.names.is_empty() && args.networks.is_empty() {
         // These scenarios would exceed the 10-minute budget for `--quick`.
-        let slow_scenarios = [
-            "hosts", "rest", "busy", "healing", "nodes", "churn", "zone", "files",
-        ];
+        let slow_scenarios = ["hosts", "rest", "busy", "healing", "nodes", "churn"];
         scenarios.retain(|name| !slow_scenarios.contains(name));
     }
     let ovn = match args.ovn {

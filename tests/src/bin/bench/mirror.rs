@@ -92,15 +92,6 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// Returns the number of rows that the mirror has written.
-    pub(crate) fn rows_written(&mut self) -> anyhow::Result<u64> {
-        Ok(match self {
-            Self::None => 0,
-            Self::Reference(reference) => reference.status()?.written,
-            Self::Agent(lab, _) => node::mirror_status(lab)?.rows_written(),
-        })
-    }
-
     /// Waits until the followers can use the source's binding for `host`. Returns immediately if
     /// this variant does not share bindings.
     pub(crate) fn wait_until_shared(&self, lab: &Lab, host: IpAddr) -> anyhow::Result<()> {

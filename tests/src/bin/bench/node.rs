@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
+    net::IpAddr,
     path::Path,
     sync::mpsc::{Receiver, channel},
     thread,
@@ -15,9 +15,8 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use neighsteer_datapath::{bpffs, pins::DEFAULT_BPFFS};
-use neighsteer_tests::{
-    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, memory_bytes, wait_until},
-    southbound::now,
+use neighsteer_tests::lab::{
+    AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Release, memory_bytes, wait_until,
 };
 use serde::Deserialize;
 use serde_json::json;
@@ -30,15 +29,6 @@ pub(crate) const AGE_THRESHOLD_SECS: u32 = 300;
 pub(crate) const LONG_AGE_THRESHOLD_SECS: u32 = 36_000;
 /// How long newly created routers keep announcing their addresses.
 pub(crate) const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(35);
-/// The daemons involved in processing each row, with the labels used in the results.
-pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
-    ("southbound", Daemon::Southbound),
-    ("northd", Daemon::Northd),
-    ("controller", Daemon::Controller),
-    ("vswitchd", Daemon::Vswitchd),
-];
-/// How often OVN refreshes the binding of an active neighbour: 3/16 of the threshold.
-pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(56);
 
 /// Returns a `--bpffs` flag pointing at the lab's private pin directory, to avoid touching programs
 /// loaded by other agents.
@@ -79,18 +69,6 @@ pub(crate) fn set_age_threshold(lab: &Lab, seconds: u32) -> anyhow::Result<()> {
         })])
     })?;
     Ok(lab.sync_northd()?)
-}
-
-/// Updates the timestamp of the source's row, as ovn-controller does while there is traffic.
-pub(crate) fn refresh_source(lab: &Lab, ip: Ipv4Addr) -> anyhow::Result<()> {
-    let update = json!({"op": "update", "table": "MAC_Binding", "row": {"timestamp": now()}, "where": [
-        ["ip", "==", ip.to_string()],
-        ["logical_port", "==", Network::DEFAULT.external_port()],
-    ]});
-    lab.with_database(Daemon::Southbound, |database| {
-        database.transact(vec![update])
-    })?;
-    Ok(())
 }
 
 /// Runs `generate_load` in a thread while `measure` runs. `generate_load` must return when its
@@ -159,32 +137,10 @@ pub(crate) struct MirrorStatus {
     pub(crate) rows: usize,
     queued: BTreeMap<String, usize>,
     in_flight: usize,
-    counters: Counters,
-}
-
-#[derive(Debug, Deserialize)]
-struct Counters {
-    writes: BTreeMap<String, u64>,
 }
 
 fn status(lab: &Lab) -> anyhow::Result<Status> {
     serde_json::from_value(lab.status()?).context("cannot parse the agent's status")
-}
-
-impl MirrorStatus {
-    /// Returns the number of rows written since the agent started.
-    pub(crate) fn rows_written(&self) -> u64 {
-        self.counters.writes.values().sum()
-    }
-}
-
-/// Fetches the mirror status from the agent.
-pub(crate) fn mirror_status(lab: &Lab) -> anyhow::Result<MirrorStatus> {
-    // A status request can time out while the node is overloaded.
-    let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
-        .mirror
-        .remove(BRIDGE);
-    mirror.context("the agent is not mirroring")
 }
 
 /// Waits until every router has a MAC binding for `host`.

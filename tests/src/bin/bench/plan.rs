@@ -6,8 +6,6 @@
 //! * `hosts`: a node that has learnt many external hosts.
 //! * `nodes`: writing static MAC bindings for other nodes.
 //! * `rest`: the agent's overhead on an idle node.
-//! * `rows`: the cost of mirroring `MAC_Binding` rows.
-//! * `zone`: the agent's CPU time for each new pod in a large cluster.
 
 use std::time::Duration;
 
@@ -81,17 +79,13 @@ pub(crate) struct Plan {
     pub(crate) ovnkube: Release,
     /// UDN counts to benchmark. Each runs in a separate lab.
     pub(crate) udn_counts: Vec<u16>,
-    /// UDN counts for `gateway`. Like `load_udns` and `rows_udns`, this is a subset of `udn_counts`
+    /// UDN counts for `gateway`. Like `churn_udns`, this is a subset of `udn_counts`
     /// because each size takes minutes.
     gateway_udns: Vec<u16>,
-    /// UDN counts for `churn` and for the under-load measurements in `pings`.
-    load_udns: Vec<u16>,
-    /// UDN counts for `rows`.
-    rows_udns: Vec<u16>,
+    /// UDN counts for `churn`.
+    churn_udns: Vec<u16>,
     /// The size of each lab in the `nodes` scenario.
     pub(crate) cluster_sizes: Vec<ClusterSize>,
-    /// Cluster size for `zone`, used as both the network count and the node count.
-    pub(crate) zone_size: u16,
     /// The size of each lab in the `rest` scenario.
     pub(crate) idle_labs: Vec<IdleLab>,
     /// Measurement window for each agent in `rest`. The baseline runs for half as long. Both are
@@ -103,12 +97,6 @@ pub(crate) struct Plan {
     pub(crate) turns: u8,
     /// Total number of pings of each kind in a round.
     pub(crate) ping_count: u16,
-    /// Neighbour counts for the `rows` scenario.
-    pub(crate) neighbour_counts: &'static [u8],
-    /// Factor by which `rows` accelerates ageing compared with a real node.
-    pub(crate) ageing_speedup: u32,
-    /// Measurement window for `rows`.
-    pub(crate) rows_window: Duration,
     /// The timeout for one scenario at one size.
     pub(crate) step_timeout: Duration,
     /// The timeout for the whole run.
@@ -117,7 +105,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Builds the plan. A non-empty `udn_counts` overrides the sizes for every scenario except
-    /// `zone`.
+    /// `busy`.
     pub(crate) fn new(quick: bool, udn_counts: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
         let cluster_sizes = match ovn {
             OvnVersion::V23_03 => &CLUSTER_SIZES_23_03[..],
@@ -129,14 +117,8 @@ impl Plan {
             ovnkube,
             udn_counts: vec![5, 60, MAX_UDNS],
             gateway_udns: vec![60, MAX_UDNS],
-            // At 500 UDNs, the baseline (`crate::reference`) would repeatedly copy 50 neighbours to
-            // every router. Writing those 25,000 rows takes longer than all other scenarios.
-            load_udns: vec![60],
-            // At 500 UDNs and this speedup, OVN 26.03 would send about 800 probes per second.
-            // `hosts` covers that size instead.
-            rows_udns: vec![60],
+            churn_udns: vec![60],
             cluster_sizes: cluster_sizes.to_vec(),
-            zone_size: 500,
             idle_labs: vec![
                 IdleLab::without_services(50),
                 IdleLab::without_services(MAX_UDNS),
@@ -146,9 +128,6 @@ impl Plan {
             rounds: 3,
             turns: 2,
             ping_count: 6,
-            neighbour_counts: &[10],
-            ageing_speedup: 10,
-            rows_window: Duration::from_secs(30),
             step_timeout: Duration::from_mins(20),
             run_timeout: Duration::from_hours(10),
         };
@@ -158,8 +137,6 @@ impl Plan {
             Self {
                 udn_counts: vec![5, 60, 150],
                 gateway_udns: vec![5, 150],
-                load_udns: vec![60],
-                rows_udns: vec![60, 150],
                 cluster_sizes: vec![ClusterSize {
                     followers: 50,
                     other_nodes: 20,
@@ -169,8 +146,6 @@ impl Plan {
                 rounds: 1,
                 turns: 1,
                 ping_count: 3,
-                ageing_speedup: 30,
-                rows_window: Duration::from_secs(6),
                 step_timeout: Duration::from_mins(3),
                 // Leave enough of the 10-minute budget to shut down the lab.
                 run_timeout: Duration::from_secs(570),
@@ -197,13 +172,12 @@ impl Plan {
         Self {
             idle_labs,
             gateway_udns: udn_counts.clone(),
-            load_udns: if quick {
+            churn_udns: if quick {
                 // Only the largest size.
                 udn_counts.last().copied().into_iter().collect::<Vec<_>>()
             } else {
                 udn_counts.clone()
             },
-            rows_udns: udn_counts.clone(),
             cluster_sizes: udn_counts
                 .iter()
                 .map(|udns| ClusterSize {
@@ -221,9 +195,8 @@ impl Plan {
     /// Returns the UDN counts at which `scenario` runs on the shared lab.
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
-            "frames" | "pings" | "files" => &self.udn_counts,
-            "churn" => &self.load_udns,
-            "rows" => &self.rows_udns,
+            "frames" | "pings" => &self.udn_counts,
+            "churn" => &self.churn_udns,
             "gateway" => &self.gateway_udns,
             // These run only at the largest size.
             "healing" | "hosts" | "start" => {
@@ -232,14 +205,4 @@ impl Plan {
             _ => &[],
         }
     }
-
-    /// Whether `pings` also measures under load at this size.
-    pub(crate) fn has_load_at(&self, udns: u16) -> bool {
-        self.load_udns.contains(&udns)
-    }
-}
-
-/// Returns the number of UDNs that send traffic in `rows` (10%, rounded up).
-pub(crate) fn active_udns(udns: u16) -> u16 {
-    udns.div_ceil(10)
 }

@@ -62,9 +62,9 @@ pub(crate) struct Args {
 
 /// The mirror's response to each line on its standard input.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Status {
+struct Status {
     /// Rows written so far.
-    pub(crate) written: u64,
+    written: u64,
     /// Whether all rows are written.
     is_idle: bool,
 }
@@ -98,7 +98,7 @@ impl Reference {
     }
 
     /// Requests the mirror's status.
-    pub(crate) fn status(&mut self) -> anyhow::Result<Status> {
+    fn status(&mut self) -> anyhow::Result<Status> {
         let input = self.process.stdin.as_mut().context("stdin is not piped")?;
         let output = self
             .process

@@ -17,19 +17,16 @@ use neighsteer_tests::{
 
 use crate::{
     machine,
-    plan::{ClusterSize, Plan, active_udns},
+    plan::{ClusterSize, Plan},
     scenarios::{
-        busy, churn, files, frames, gateway, healing, hosts, nodes, pings, programs, rest, rows,
-        start, zone,
+        busy, churn, frames, gateway, healing, hosts, nodes, pings, programs, rest, start,
     },
 };
 
 type LabScenario = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
-/// Scenarios that run on the shared lab. `rows` and `hosts` run first because they measure the
-/// daemons' memory, which never shrinks after another scenario has grown it.
-const LAB_SCENARIOS: [(&str, LabScenario); 9] = [
-    ("rows", rows::measure),
+/// Scenarios that run on the shared lab.
+const LAB_SCENARIOS: [(&str, LabScenario); 7] = [
     ("hosts", hosts::measure),
     ("frames", frames::measure),
     ("gateway", gateway::measure),
@@ -37,7 +34,6 @@ const LAB_SCENARIOS: [(&str, LabScenario); 9] = [
     ("pings", pings::measure),
     ("churn", churn::measure),
     ("start", start::measure),
-    ("files", files::measure),
 ];
 
 type Measure<'a> = Box<dyn Fn(&mut Runner<'_>) -> anyhow::Result<()> + 'a>;
@@ -170,11 +166,6 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
         });
     }
 
-    steps.push(Step {
-        scenario: "zone",
-        label: format!("networks and nodes: {}", plan.zone_size),
-        measure: Box::new(run_zone_scenario),
-    });
     steps
 }
 
@@ -202,16 +193,6 @@ fn run_nodes_scenario(runner: &mut Runner<'_>, size: ClusterSize) -> anyhow::Res
     nodes::measure(&lab, ovn, size.other_nodes, &mut runner.run.figures)
 }
 
-fn run_zone_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
-    runner.stop_shared_lab();
-    let lab = Lab::builder()
-        .version(runner.plan.ovn)
-        .release(runner.plan.ovnkube)
-        .start()?;
-    runner.record_versions(&lab)?;
-    zone::measure(lab, runner.plan, &mut runner.run.figures)
-}
-
 impl Runner<'_> {
     /// Returns the results so far, with the rounds combined.
     fn results(&self) -> Run {
@@ -233,7 +214,7 @@ impl Runner<'_> {
             None => {
                 report_activity("starting OVN");
                 // Pods go on the default network, the UDNs that send traffic, and the last UDN.
-                let udns_with_pods = active_udns(udns).max(simultaneous::UDNS).min(udns);
+                let udns_with_pods = simultaneous::UDNS.min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 Lab::builder()
                     .udns(udns)

@@ -4,7 +4,7 @@
 //! The manager is the lab's stand-in for ovnkube-node, which periodically rewrites the bridge's
 //! flow table.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use neighsteer_tests::{
     demo::report_activity,
@@ -30,7 +30,6 @@ struct Samples {
     times_ms: Vec<f64>,
     /// Number of connections whose first packet had to be resent.
     lost: usize,
-    replacement_rates: Vec<f64>,
 }
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -45,16 +44,10 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     }
 
     for (kind, samples) in variants {
-        let Samples {
-            times_ms,
-            lost,
-            replacement_rates,
-        } = samples;
-        let figure =
-            |chart, unit, values| Figure::new(chart, kind.name(), lab.state().udns, unit, values);
+        let Samples { times_ms, lost } = samples;
         let note = (lost > 0).then(|| format!("{lost} of {} lost", times_ms.len() + lost));
-        figures.push(figure("ping-churn", "ms", times_ms).note(note));
-        figures.push(figure("churn-rate", "", replacement_rates));
+        let figure = Figure::new("ping-churn", kind.name(), lab.state().udns, "ms", times_ms);
+        figures.push(figure.note(note));
     }
     Ok(())
 }
@@ -67,7 +60,6 @@ fn measure_turn(lab: &Lab, kind: MirrorKind, samples: &mut Samples) -> anyhow::R
     lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     mirror.settle()?;
     let churn = lab.churn(REPLACEMENTS_PER_SECOND)?;
-    let start = Instant::now();
     for _ in 0..PINGS {
         // Let OVN process the previous ping's rows so that they don't delay this one.
         lab.sync()?;
@@ -80,9 +72,6 @@ fn measure_turn(lab: &Lab, kind: MirrorKind, samples: &mut Samples) -> anyhow::R
         );
         samples.lost += connections.retried.len();
     }
-    samples
-        .replacement_rates
-        .push(f64::from(churn.replacements()) / start.elapsed().as_secs_f64());
     churn.stop()?;
     Ok(())
 }

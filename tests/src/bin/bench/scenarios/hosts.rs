@@ -1,5 +1,5 @@
-//! Benchmarks a node that has learnt many external hosts. Measures the latency of a pod's first
-//! contact with a host, and the CPU and memory usage of the OVN daemons.
+//! Benchmarks a node that has learnt many external hosts. Counts the rows, and the connections
+//! that need a retry when a pod first contacts a host.
 //!
 //! Only the default network's router (the source) learns the hosts. A mirror makes its
 //! `MAC_Binding` rows available to the other routers. Each kind of mirror is measured in turn.
@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use neighsteer_tests::{
     demo::{report_activity, wait_until_idle},
     lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, TCP_RETRY},
@@ -21,7 +21,7 @@ use neighsteer_tests::{
 
 use crate::{
     mirror::{Mirror, MirrorKind},
-    node::{self, AGE_THRESHOLD_SECS, DAEMONS},
+    node::{self, AGE_THRESHOLD_SECS},
     plan::Plan,
 };
 
@@ -31,8 +31,8 @@ const PODS: usize = 5;
 const POOL_SIZE: usize = 20;
 /// Number of hosts targeted by a connection pool.
 const POOL_TARGETS: u16 = 20;
-/// Number of additional hosts that are pinged once, to time a first contact.
-const PING_TARGETS: u16 = 10;
+/// Number of hosts on a small node.
+const MIN_HOSTS: u16 = 30;
 /// Interval between opening pools. It leaves time for a retry so that every variant runs for the
 /// same duration.
 const POOL_INTERVAL: Duration = Duration::from_millis(1_200);
@@ -45,7 +45,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let announcements_end = Instant::now() + node::ANNOUNCEMENT_PERIOD;
-    let hosts: Vec<_> = (0..lab.state().udns.max(POOL_TARGETS + PING_TARGETS))
+    let hosts: Vec<_> = (0..lab.state().udns.max(MIN_HOSTS))
         .map(host_address)
         .collect();
     for host in &hosts {
@@ -53,19 +53,13 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     }
     let pods: Vec<_> = lab.udns().take(PODS).collect();
     // Pick targets evenly from the whole list, two at a time so that IPv4 and IPv6 still alternate.
-    let step = hosts.len() / usize::from(POOL_TARGETS + PING_TARGETS);
+    let step = hosts.len() / usize::from(MIN_HOSTS);
     let targets = hosts.chunks(2).step_by(step).flatten().copied();
     // Assign the targets to the pods round-robin. A pod is identified by its network.
-    let mut pairs = pods.iter().copied().cycle().zip(targets);
-    let pool_pairs: Vec<_> = pairs.by_ref().take(POOL_TARGETS.into()).collect();
-    let ping_pairs: Vec<_> = pairs.take(PING_TARGETS.into()).collect();
+    let pairs = pods.iter().copied().cycle().zip(targets);
+    let pairs: Vec<_> = pairs.take(POOL_TARGETS.into()).collect();
 
-    // The daemons never release memory, so start with the mirror that needs the least.
-    for kind in [
-        MirrorKind::OnDemand,
-        MirrorKind::Default,
-        MirrorKind::Reference,
-    ] {
+    for kind in [MirrorKind::OnDemand, MirrorKind::Default] {
         report_activity(kind.name());
         let mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
         let mut round = Round {
@@ -77,16 +71,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
         round.warm_up(&pods)?;
         // Let the new routers' periodic announcements end before measuring.
         thread::sleep(announcements_end.saturating_duration_since(Instant::now()));
-        if kind == MirrorKind::Reference {
-            // Learn only the ping targets. Learning every host would make this mirror write 250,000
-            // rows on the largest node.
-            populate_source(lab, ping_pairs.iter().map(|(_, host)| *host).collect())?;
-        } else {
-            round.learn_and_use_hosts(&hosts, &pool_pairs)?;
-        }
-        if kind != MirrorKind::OnDemand {
-            round.measure_first_pings(&ping_pairs)?;
-        }
+        round.learn_and_use_hosts(&hosts, &pairs)?;
     }
     for host in hosts {
         lab.remove_external_host(host)?;
@@ -152,14 +137,13 @@ impl Round<'_> {
         Ok(wait_until_idle(self.lab)?)
     }
 
-    /// Makes the source learn `hosts`, connects each pod/host pair, and records the daemons' costs.
+    /// Makes the source learn `hosts`, connects each pod/host pair, and counts the rows.
     fn learn_and_use_hosts(
         &mut self,
         hosts: &[IpAddr],
         pairs: &[(Network, IpAddr)],
     ) -> anyhow::Result<()> {
         let lab = self.lab;
-        let cpu_before = DAEMONS.map(|(_, daemon)| lab.cpu(daemon));
         populate_source(lab, hosts.to_vec())?;
         self.record_row_count("hosts known")?;
         self.measure_pools(pairs)?;
@@ -168,21 +152,7 @@ impl Round<'_> {
             thread::sleep(Duration::from_secs(1));
         }
         self.mirror.settle()?;
-        self.record_row_count("pairs in use")?;
-
-        let mut total_seconds = 0.0;
-        let mut total_megabytes = 0.0;
-        for ((name, daemon), cpu_before) in DAEMONS.into_iter().zip(cpu_before) {
-            let seconds = lab.cpu(daemon)?.saturating_sub(cpu_before?).as_secs_f64();
-            let megabytes = node::resident_mb(lab.pid(daemon)?)?;
-            self.record("hosts-cpu", name, "s", vec![seconds]);
-            self.record("hosts-memory", name, "MB", vec![megabytes]);
-            total_seconds += seconds;
-            total_megabytes += megabytes;
-        }
-        self.record("hosts-cpu", "sum", "s", vec![total_seconds]);
-        self.record("hosts-memory", "sum", "MB", vec![total_megabytes]);
-        Ok(())
+        self.record_row_count("pairs in use")
     }
 
     fn measure_pools(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
@@ -201,40 +171,19 @@ impl Round<'_> {
                 .iter()
                 .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
             let retries = u32::try_from(retries.count())?;
-            self.record("hosts-retries", family, "", vec![retries.into()]);
-            let times = times.iter().flatten().map(|time| time.as_secs_f64() * 1e3);
-            self.record("hosts-connect", family, "ms", times.collect());
+            self.record("hosts-retries", family, "", retries);
         }
-        Ok(())
-    }
-
-    fn measure_first_pings(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
-        let mut times = Vec::new();
-        for &(pod, host) in pairs {
-            self.mirror.wait_until_shared(self.lab, host)?;
-            wait_until_idle(self.lab)?;
-            let time = self.lab.ping(pod, host, TIMEOUT)?;
-            let time = time.with_context(|| format!("the first ping to {host} was lost"))?;
-            times.push(time.as_secs_f64() * 1e3);
-        }
-        let udns = self.lab.state().udns;
-        self.figures.push(Figure::new(
-            "hosts-ping",
-            self.kind.name(),
-            udns,
-            "ms",
-            times,
-        ));
         Ok(())
     }
 
     fn record_row_count(&mut self, phase: &str) -> anyhow::Result<()> {
         let rows = u32::try_from(self.lab.all_mac_bindings()?.len())?;
-        self.record("hosts-rows", phase, "rows", vec![rows.into()]);
+        self.record("hosts-rows", phase, "rows", rows);
         Ok(())
     }
 
-    fn record(&mut self, chart: &str, x_label: &str, unit: &str, samples: Vec<f64>) {
+    fn record(&mut self, chart: &str, x_label: &str, unit: &str, count: u32) {
+        let samples = vec![count.into()];
         self.figures
             .push(Figure::new(chart, self.kind.name(), x_label, unit, samples));
     }

@@ -3,7 +3,6 @@
 
 pub(crate) mod busy;
 pub(crate) mod churn;
-pub(crate) mod files;
 pub(crate) mod frames;
 pub(crate) mod gateway;
 pub(crate) mod healing;
@@ -12,6 +11,4 @@ pub(crate) mod nodes;
 pub(crate) mod pings;
 pub(crate) mod programs;
 pub(crate) mod rest;
-pub(crate) mod rows;
 pub(crate) mod start;
-pub(crate) mod zone;

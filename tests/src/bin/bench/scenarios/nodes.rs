@@ -1,5 +1,5 @@
-//! Benchmarks static MAC bindings for other nodes. Measures how long the agent takes to write them,
-//! how long OVN takes to apply them, and how much memory the agent uses.
+//! Measures how long OVN takes to apply a change once the agent has written static MAC bindings for
+//! all other nodes.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -18,8 +18,6 @@ use neighsteer_tests::{
     performance::Figure,
 };
 use serde_json::{Value, json};
-
-use crate::node::resident_mb;
 
 /// The timeout for the agent to write all rows, and for OVN to apply a change.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -46,26 +44,19 @@ pub(crate) fn measure(
 ) -> anyhow::Result<()> {
     // Each node has an IPv4 and an IPv6 address.
     let rows = u32::from(lab.state().udns) * u32::from(node_count) * 2;
-    let variant = format!("OVN {ovn}");
-    let mut add_figure = |chart, unit, value| {
-        figures.push(Figure::new(chart, &variant, rows, unit, vec![value]));
-    };
     let manifests = lab.manifests()?;
     let directory = manifests.directory().display().to_string();
-    let start_agent = || {
-        // Lift the row limit that protects older northd versions.
-        let flags = ["--nodes", &directory, "--node-static-rows=10000000"];
-        lab.agent(
-            STEERING
-                .into_iter()
-                .chain(flags)
-                .chain(["--node-bindings=static"]),
-        )
-    };
+    // Lift the row limit that protects older northd versions.
+    let flags = [
+        "--nodes",
+        &directory,
+        "--node-bindings=static",
+        "--node-static-rows=10000000",
+    ];
     // The agent writes no static bindings until the host's neighbour table confirms a node's MAC.
     let (mac, ipv4, ipv6) = node_addresses(0);
     lab.add_host_neighbours(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
-    let mut agent = start_agent()?;
+    let mut agent = lab.agent(STEERING.into_iter().chain(flags))?;
     wait_for_static_rows(lab, &mut agent, 0)?;
     lab.sync()?;
 
@@ -73,26 +64,23 @@ pub(crate) fn measure(
     let start = Instant::now();
     manifests.write_object("others", &node_list(node_count))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
-    add_figure("static-written", "s", start.elapsed().as_secs_f64());
     // Retry, because a large node can take longer than a single `sync` timeout.
     while let Err(error) = lab.sync() {
         if !matches!(error, LabError::Deadline { .. }) || start.elapsed() > TIMEOUT {
             return Err(error.into());
         }
     }
-    // The time until OVN has applied the rows.
-    add_figure("static-followed", "s", start.elapsed().as_secs_f64());
 
-    report_activity("restarting the agent");
-    agent.terminate(Duration::from_secs(30))?;
-    let mut agent = start_agent()?;
-    wait_for_static_rows(lab, &mut agent, rows)?;
-    add_figure("static-memory", "MB", resident_mb(agent.pid())?);
-
-    // The time that OVN takes to apply one change now that the table is large.
     let start = Instant::now();
     add_one_row(lab)?;
-    add_figure("static-one-more", "s", start.elapsed().as_secs_f64());
+    let (variant, seconds) = (format!("OVN {ovn}"), start.elapsed().as_secs_f64());
+    figures.push(Figure::new(
+        "static-one-more",
+        &variant,
+        rows,
+        "s",
+        vec![seconds],
+    ));
     Ok(())
 }
 

@@ -1,19 +1,12 @@
-//! Measures the round-trip time of a pod's first ping to a neighbour with each kind of mirror,
-//! both on an idle node and under load. See [`crate::mirror`] for what a mirror does.
+//! Measures the round-trip time of a pod's first ping to a neighbour with each kind of mirror.
+//! See [`crate::mirror`] for what a mirror does.
 
-use std::{
-    collections::BTreeMap,
-    net::Ipv4Addr,
-    sync::mpsc::{Receiver, RecvTimeoutError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
-use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     control_plane,
     demo::{report_activity, simultaneous, wait_until_idle},
-    frames::arp_reply,
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network, TCP_RETRY},
+    lab::{GATEWAY_IPV4, Lab, Network, TCP_RETRY},
     performance::{Figure, variant},
 };
 use nix::{
@@ -23,102 +16,52 @@ use nix::{
 
 use crate::{
     mirror::{Mirror, MirrorKind},
-    node::{self, AGE_THRESHOLD_SECS, REFRESH_INTERVAL},
+    node::AGE_THRESHOLD_SECS,
     plan::Plan,
 };
 
 /// Matches how long OVN buffers a packet.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of neighbours used for the refresh and burst loads.
-const NEIGHBOURS: u8 = 50;
-/// Interval between replies, chosen to stay below OVN's rate limit.
-const REPLY_INTERVAL: Duration = Duration::from_millis(50);
-/// Bursts are capped because each one adds 50 neighbours, potentially with a row on every router.
-const MAX_BURSTS_PER_TURN: u16 = 3;
 const KINDS: [MirrorKind; 3] = [
     MirrorKind::SteeringOnly,
     MirrorKind::Reference,
     MirrorKind::Default,
 ];
 /// Chart name for the simultaneous connection measurements.
-const SIMULTANEOUS_CHART: &str = "together";
+const SIMULTANEOUS_CHART: &str = "ping-together";
 /// Chart name for one pod's connections to [`MANY_HOSTS`] new hosts at once.
-const MANY_HOSTS_CHART: &str = "many";
+const MANY_HOSTS_CHART: &str = "ping-many";
 /// Just within OVN's meter, so the default network needs no retry.
 const MANY_HOSTS: usize = 24;
 
-/// Background load applied while the pod pings.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Load {
-    Idle,
-    /// Replies from many new neighbours at once, just before each ping.
-    Burst,
-    /// Steady replies and row refreshes for known neighbours.
-    Refreshes,
-}
-
-impl Load {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Idle => "nothing",
-            Self::Burst => "burst",
-            Self::Refreshes => "refreshes",
-        }
-    }
-}
-
 struct PingBenchmark<'a> {
     lab: &'a Lab,
-    load: Load,
     /// Number of addresses allocated so far. Each ping targets a previously unresolved address.
     hosts_allocated: u16,
     /// Round-trip times keyed by chart and variant. [`None`] marks a lost ping.
-    samples: BTreeMap<(String, &'static str), Vec<Option<Duration>>>,
+    samples: BTreeMap<(&'static str, &'static str), Vec<Option<Duration>>>,
 }
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let udns = lab.state().udns;
-    let mut loads = vec![Load::Idle];
-    if plan.has_load_at(udns) {
-        loads.extend([Load::Burst, Load::Refreshes]);
+    let mut benchmark = PingBenchmark {
+        lab,
+        hosts_allocated: 0,
+        samples: BTreeMap::new(),
+    };
+    let ping_count = plan.ping_count.div_ceil(plan.turns.into());
+    // Interleave the mirrors to cancel out drift in machine speed.
+    for turn in 1..=plan.turns {
+        for kind in KINDS {
+            report_activity(format_args!("{}, turn {turn}", kind.name()));
+            benchmark.measure_turn(kind, ping_count)?;
+        }
+        report_activity(format_args!("fan-out, turn {turn}"));
+        // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
+        let fan_out = &mut Mirror::start(lab, MirrorKind::FanOut, AGE_THRESHOLD_SECS)?;
+        benchmark.measure_simultaneous(variant::NO_AGENT, fan_out, ping_count)?;
     }
-
-    for load in loads {
-        let mut benchmark = PingBenchmark {
-            lab,
-            load,
-            hosts_allocated: 0,
-            samples: BTreeMap::new(),
-        };
-        let pings_per_turn = plan.ping_count.div_ceil(plan.turns.into());
-        let ping_count = match load {
-            Load::Burst => pings_per_turn.min(MAX_BURSTS_PER_TURN),
-            Load::Idle | Load::Refreshes => pings_per_turn,
-        };
-        let turns = if load == Load::Idle { plan.turns } else { 1 };
-        // Interleave the mirrors to cancel out drift in machine speed.
-        for turn in 1..=turns {
-            for kind in KINDS {
-                let mirror_name = kind.name();
-                let load_name = load.name();
-                report_activity(format_args!(
-                    "{mirror_name}, load: {load_name}, turn {turn}"
-                ));
-                benchmark.measure_turn(kind, ping_count)?;
-            }
-            if load == Load::Idle {
-                report_activity(format_args!(
-                    "{}, {SIMULTANEOUS_CHART}, turn {turn}",
-                    variant::NO_AGENT
-                ));
-                // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
-                let fan_out = &mut Mirror::start(lab, MirrorKind::FanOut, AGE_THRESHOLD_SECS)?;
-                benchmark.measure_simultaneous(variant::NO_AGENT, fan_out, ping_count)?;
-            }
-        }
-        for ((chart, variant), samples) in benchmark.samples {
-            figures.push(figure(&chart, variant, udns, &samples));
-        }
+    for ((chart, variant), samples) in benchmark.samples {
+        figures.push(figure(chart, variant, lab.state().udns, &samples));
     }
     Ok(())
 }
@@ -130,7 +73,7 @@ fn figure(chart: &str, variant: &str, udns: u16, samples: &[Option<Duration>]) -
         .iter()
         .map(|time| time.map(|time| time.as_secs_f64() * 1e3))
         .collect();
-    let limit = if chart.contains(SIMULTANEOUS_CHART) {
+    let limit = if chart == SIMULTANEOUS_CHART {
         simultaneous::TIMEOUT
     } else {
         PING_TIMEOUT
@@ -167,21 +110,12 @@ impl PingBenchmark<'_> {
         for network in [Network::DEFAULT, pod] {
             lab.ping(network, GATEWAY_IPV4.into(), PING_TIMEOUT)?;
         }
-        if self.load == Load::Refreshes {
-            send_replies(lab, refreshed_neighbour, REPLY_INTERVAL)?;
-            mirror.settle()?;
-            wait_until_idle(lab)?;
-            return node::measure_under_load(
-                |stop| generate_refreshes(lab, stop),
-                || self.measure_pings(kind, pod, mirror, ping_count),
-            );
-        }
         self.measure_pings(kind, pod, mirror, ping_count)?;
-        if self.load == Load::Idle && kind != MirrorKind::SteeringOnly {
+        if kind != MirrorKind::SteeringOnly {
             self.measure_simultaneous(kind.name(), mirror, ping_count)?;
         }
-        if self.load == Load::Idle && kind == MirrorKind::Default {
-            for _ in 0..ping_count.min(MAX_BURSTS_PER_TURN) {
+        if kind == MirrorKind::Default {
+            for _ in 0..ping_count {
                 let time = self.connect_to_many(Network::DEFAULT, mirror)?;
                 self.record(MANY_HOSTS_CHART, variant::NO_AGENT, time);
                 let time = self.connect_to_many(pod, mirror)?;
@@ -230,8 +164,7 @@ impl PingBenchmark<'_> {
         Ok(())
     }
 
-    fn record(&mut self, chart: &str, variant: &'static str, time: Option<Duration>) {
-        let chart = format!("ping-{chart}-{}", self.load.name());
+    fn record(&mut self, chart: &'static str, variant: &'static str, time: Option<Duration>) {
         self.samples.entry((chart, variant)).or_default().push(time);
     }
 
@@ -248,16 +181,16 @@ impl PingBenchmark<'_> {
         for _ in 0..ping_count {
             if is_paired {
                 let time = self.ping_new(Network::DEFAULT, mirror)?;
-                self.record("paired", variant::NO_AGENT, time);
+                self.record("ping-paired", variant::NO_AGENT, time);
             }
             let time = self.ping_new(pod, mirror)?;
-            self.record("new", kind.name(), time);
+            self.record("ping-new", kind.name(), time);
             if is_paired {
-                self.record("paired", kind.name(), time);
+                self.record("ping-paired", kind.name(), time);
             }
-            if kind != MirrorKind::SteeringOnly && self.load != Load::Burst {
+            if kind != MirrorKind::SteeringOnly {
                 let time = self.ping_known(pod, mirror)?;
-                self.record("known", kind.name(), time);
+                self.record("ping-known", kind.name(), time);
             }
         }
         Ok(())
@@ -271,31 +204,11 @@ impl PingBenchmark<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?;
         self.settle(mirror)?;
-        let time = pausing_for_baseline(pod, mirror, || self.time_first_contact(pod, host));
+        let time = pausing_for_baseline(pod, mirror, || {
+            Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
+        });
         self.lab.remove_external_host(host.into())?;
         time
-    }
-
-    /// Times a ping or, under the burst load, a connection that follows a burst.
-    fn time_first_contact(&self, pod: Network, host: Ipv4Addr) -> anyhow::Result<Option<Duration>> {
-        if self.load == Load::Burst {
-            send_replies(
-                self.lab,
-                |number| burst_neighbour(host, number),
-                Duration::ZERO,
-            )?;
-            // The burst exceeds OVN's rate limit, so the first packet may need a retry even
-            // without an agent.
-            let connections_per_pod = 1;
-            let times = self.lab.connect_together(
-                &[pod],
-                connections_per_pod,
-                host.into(),
-                PING_TIMEOUT,
-            )?;
-            return Ok(times.into_iter().flatten().next());
-        }
-        Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
     }
 
     /// Pings a neighbour that only the default network has resolved.
@@ -330,16 +243,7 @@ impl PingBenchmark<'_> {
     /// Waits until the mirror has written all rows and OVN has applied them.
     fn settle(&self, mirror: &mut Mirror<'_>) -> anyhow::Result<()> {
         mirror.settle()?;
-        match self.load {
-            // The daemons never go idle under this load.
-            Load::Refreshes => self.lab.sync()?,
-            Load::Idle => wait_until_idle(self.lab)?,
-            Load::Burst => {
-                wait_until_idle(self.lab)?;
-                control_plane::wait_for_meter_refill();
-            }
-        }
-        Ok(())
+        Ok(wait_until_idle(self.lab)?)
     }
 }
 
@@ -365,51 +269,4 @@ fn pausing_for_baseline<T>(
     let result = measure();
     signal_mirror(Signal::SIGCONT)?;
     result
-}
-
-fn reply((mac, ip): (Mac, Ipv4Addr)) -> Vec<u8> {
-    arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)
-}
-
-/// Sends an ARP reply from each neighbour.
-fn send_replies(
-    lab: &Lab,
-    neighbour: impl Fn(u8) -> (Mac, Ipv4Addr),
-    interval: Duration,
-) -> anyhow::Result<()> {
-    let replies: Vec<_> = (1..=NEIGHBOURS).map(neighbour).map(reply).collect();
-    Ok(lab.send_from_outside(&replies, interval)?)
-}
-
-/// Returns one sender of the burst that precedes a ping to `target`. Its addresses are derived from
-/// `target`, so that each burst comes from new neighbours.
-fn burst_neighbour(target: Ipv4Addr, number: u8) -> (Mac, Ipv4Addr) {
-    let [.., high, low] = target.octets();
-    let mac = Mac([0x02, 0xdd, high, low, 1, number]);
-    // Two consecutive bursts share a /24, 100 addresses apart.
-    let last_octet = number + 100 * (low % 2);
-    (mac, Ipv4Addr::new(172, 18, 128 + low / 2, last_octet))
-}
-
-fn refreshed_neighbour(number: u8) -> (Mac, Ipv4Addr) {
-    let mac = Mac([0x02, 0xdd, 0, 0, 0, number]);
-    (mac, Ipv4Addr::new(172, 18, 200, number))
-}
-
-/// Generates the refresh load: sends one reply per second from each neighbour and refreshes its row
-/// at the same rate as OVN.
-fn generate_refreshes(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
-    let interval = Duration::from_secs(1) / u32::from(NEIGHBOURS);
-    for (tick, number) in (0_u64..).zip((1..=NEIGHBOURS).cycle()) {
-        if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
-            break;
-        }
-        let (mac, ip) = refreshed_neighbour(number);
-        lab.send_from_outside(&[reply((mac, ip))], Duration::ZERO)?;
-        // On average, this refreshes each neighbour's row once per `REFRESH_INTERVAL`.
-        if tick % REFRESH_INTERVAL.as_secs() == 0 {
-            node::refresh_source(lab, ip)?;
-        }
-    }
-    Ok(())
 }

@@ -145,12 +145,6 @@ fn measure_window(
             figure(case, "rest-vswitchd", "% of a core", process_percent),
             figure(
                 case,
-                "rest-main",
-                "% of a core",
-                cpu_percent(main_thread.initial_cpu, main_thread.latest_cpu),
-            ),
-            figure(
-                case,
                 "rest-stall",
                 "ms",
                 main_thread.longest_stall.as_secs_f64() * 1e3,
@@ -193,7 +187,6 @@ struct SwitchUsage {
 /// wake the thread.
 struct MainThread {
     pid: u32,
-    initial_cpu: Duration,
     latest_cpu: Duration,
     /// CPU time when the thread was last seen idle, i.e. unchanged since the previous sample.
     cpu_when_idle: Duration,
@@ -206,7 +199,6 @@ impl MainThread {
         let initial_cpu = thread_cpu_time(pid)?;
         Ok(Self {
             pid,
-            initial_cpu,
             latest_cpu: initial_cpu,
             cpu_when_idle: initial_cpu,
             longest_stall: Duration::ZERO,

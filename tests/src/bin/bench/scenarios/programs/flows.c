@@ -1,12 +1,12 @@
-// Turns one frame into many flows. BPF_PROG_TEST_RUN repeats a program on the same buffer, so these programs give
-// the frame another source address and then jump to the program that is measured.
+// Turns one frame into many flows. BPF_PROG_TEST_RUN repeats a program on the same buffer, so this program gives
+// the frame another source address and then jumps to the program that is measured.
 
 // The bench writes this into the frame's payload. The rest of the source address stays as it is.
 struct state { u64 random, flows; };
-enum { STATE = 80, IPV4_ADDRESSES = 26, IPV6_SOURCE_HOST = 30 };
+enum { STATE = 80, IPV4_ADDRESSES = 26 };
 
 struct { number(type, PROG_ARRAY); number(max_entries, 1); type(key, u32); type(value, u32); }
-    tc_flows_next SECTION(".maps"), xdp_flows_next SECTION(".maps");
+    tc_flows_next SECTION(".maps");
 
 static long (*tail_call)(void *context, void *map, u32 index) = (void *)12;
 
@@ -23,20 +23,11 @@ static inline void pick_flow(u8 *frame, u8 *end) {
     // In a fixed order, the processor would learn which branches come next.
     state->random = state->random * 6364136223846793005 + 1;
     u64 flow = be16((state->random >> 32) * state->flows >> 32);
-    if (frame[12] == 0x08)
-        set_bits(frame + IPV4_ADDRESSES, 16, flow);
-    else
-        set_bits(frame + IPV6_SOURCE_HOST, 48, flow);
+    set_bits(frame + IPV4_ADDRESSES, 16, flow);
 }
 
 SECTION("classifier") int tc_flows(struct context *context) {
     pick_flow((u8 *)(long)context->data, (u8 *)(long)context->data_end);
     tail_call(context, &tc_flows_next, 0);
-    return 0;
-}
-
-SECTION("xdp.frags") int xdp_flows(struct xdp_context *context) {
-    pick_flow((u8 *)(long)context->data, (u8 *)(long)context->data_end);
-    tail_call(context, &xdp_flows_next, 0);
     return 0;
 }

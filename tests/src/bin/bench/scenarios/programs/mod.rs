@@ -75,17 +75,14 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
 
     let batches = if plan.quick { 3 } else { 9 };
     let [_, ipv4, ipv6, _, _, arp, _] = test_frames()?;
-    for (hook, families) in [("tc", &[&ipv4, &ipv6][..]), ("xdp", &[&ipv4])] {
-        let next = in_c.take_map(&format!("{hook}_flows_next"));
-        let mut next = ProgramArray::try_from(next.context("flows.c lacks a map")?)?;
-        let c_program = |name| {
-            in_c.program(&format!("{hook}_{name}"))
-                .context("a C program is missing")
-        };
+    let next = in_c.take_map("tc_flows_next");
+    let mut next = ProgramArray::try_from(next.context("flows.c lacks a map")?)?;
+    let c_program = |name: &str| in_c.program(name).context("a C program is missing");
+    for hook in ["tc", "xdp"] {
         let variants = [
             (variant::EMPTY, empty.program(&format!("{hook}_empty"))?),
             ("neighsteer", shipped.program(&format!("{hook}_ingress"))?),
-            ("the same in C", c_program("in_c")?),
+            ("the same in C", c_program(&format!("{hook}_in_c"))?),
         ];
         let chart = format!("program-{hook}");
         for frame in test_frames()? {
@@ -100,17 +97,16 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
                 )?);
             }
         }
-        for frame in families {
-            let chart = format!("{chart}-{}", frame.name.to_lowercase());
+        if hook == "tc" {
             for (label, flows, cpus) in loads()? {
                 figures.extend(compare(
-                    &chart,
+                    "program-tc-ipv4",
                     &label,
                     &variants,
                     LONG_BATCHES,
                     |program| {
                         next.set(0, program.fd()?, /* flags */ 0)?;
-                        time_flows(c_program("flows")?, &frame.bytes, flows, &cpus)
+                        time_flows(c_program("tc_flows")?, &ipv4.bytes, flows, &cpus)
                     },
                 )?);
             }
@@ -236,7 +232,7 @@ fn compare(
     Ok(results.map(|(name, _, samples)| Figure::new(chart, name, label, "ns", samples)))
 }
 
-/// Runs a program of flows.c on all `cpus` at once. Returns the slowest CPU's nanoseconds per frame.
+/// Runs the program of flows.c on all `cpus` at once. Returns the slowest CPU's nanoseconds per frame.
 fn time_flows(driver: &Program, frame: &[u8], flows: u64, cpus: &[usize]) -> anyhow::Result<f64> {
     let start = Barrier::new(cpus.len());
     let run_on = |cpu| {
