@@ -45,7 +45,6 @@ pub mod responder;
 pub mod rig;
 pub mod seed;
 pub mod skip;
-pub mod soak;
 pub mod southbound;
 pub mod stale_macs;
 pub mod static_rows;

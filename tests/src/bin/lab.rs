@@ -3,8 +3,6 @@
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
-use std::thread;
-use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use neighsteer_tests::demo::{self, Progress};
@@ -14,7 +12,6 @@ use neighsteer_tests::lab::{
     remove_labs_on_signals,
 };
 use neighsteer_tests::report::Output;
-use neighsteer_tests::soak;
 
 /// Simulates a node with real OVN and N UDNs in local network namespaces.
 #[derive(Debug, Parser)]
@@ -41,8 +38,6 @@ enum LabCommand {
     /// Run a Kubernetes cluster of lab nodes, using the files prepared by `cargo xtask cluster`
     #[command(hide = true)]
     Cluster(neighsteer_tests::kubernetes::Options),
-    /// Run load on two healthy labs, one observed and one steered, and report any alarms
-    Soak(SoakArgs),
     /// Install the packages in a Debian root filesystem and test them against a lab
     #[command(hide = true)]
     Installed {
@@ -79,15 +74,6 @@ struct DemoArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
-    #[command(flatten)]
-    versions: Versions,
-}
-
-#[derive(Debug, Args)]
-struct SoakArgs {
-    /// How long to run for
-    #[arg(long, default_value_t = 30)]
-    minutes: u16,
     #[command(flatten)]
     versions: Versions,
 }
@@ -139,7 +125,6 @@ fn main() -> ExitCode {
         LabCommand::Demo(demo) => run_demo(&demo),
         LabCommand::Twins(options) => Ok(options.run()),
         LabCommand::Cluster(options) => Ok(options.run()),
-        LabCommand::Soak(soak) => Ok(run_soak(&soak)),
         LabCommand::Installed { root } => {
             installed::run(&root, &mut Progress::new()).map(|()| ExitCode::SUCCESS)
         }
@@ -148,40 +133,6 @@ fn main() -> ExitCode {
         eprintln!("neighsteer-lab: {error}");
         ExitCode::FAILURE
     })
-}
-
-fn run_soak(soak: &SoakArgs) -> ExitCode {
-    let duration = Duration::from_mins(soak.minutes.into());
-    // Runs one lab, and returns whether it finished without alarms.
-    let soak_lab = |steers: bool| {
-        let name = if steers { "steering" } else { "observing" };
-        let report = soak::run(
-            soak.versions.ovn,
-            soak.versions.ovnkube,
-            steers,
-            duration,
-            |alarm| println!("{name}, {alarm}"),
-        );
-        let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
-        report.is_ok_and(|report| {
-            let rounds = report.rounds;
-            let pings = report.pings;
-            let alarms = report.alarms.len();
-            println!("{name}: {rounds} rounds of commands, {pings} pings, {alarms} alarms");
-            alarms == 0
-        })
-    };
-    let both_passed = thread::scope(|scope| {
-        let observer = scope.spawn(|| soak_lab(/* steers */ false));
-        let steering_passed = soak_lab(/* steers */ true);
-        let observer_passed = observer.join().unwrap_or(false);
-        steering_passed && observer_passed
-    });
-    if both_passed {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
 }
 
 fn bring_up(up: &UpArgs) -> Result<ExitCode, LabError> {

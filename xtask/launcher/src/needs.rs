@@ -58,9 +58,7 @@ impl Prerequisites {
                 (has_any(&["--install"]), Debian::NotNeeded)
             }
             ["package", ..] => (false, Debian::Preferred),
-            ["lab" | "cluster", "up" | "soak" | "test", ..] | ["fresh", ..] => {
-                (true, Debian::NotNeeded)
-            }
+            ["lab" | "cluster", "up" | "test", ..] | ["fresh", ..] => (true, Debian::NotNeeded),
             _ => (false, Debian::NotNeeded),
         };
         let root = if requires_root {
