@@ -117,6 +117,12 @@ mod tests {
     }
 
     #[test]
+    fn gate_searches_histories_of_two_steps() {
+        let settings = include_str!("../../../.ci/steps.sh");
+        assert!(settings.contains("\nexport NEIGHSTEER_SEARCH_STEPS=2\n"));
+    }
+
+    #[test]
     fn full_run_has_every_test() {
         assert!(include_str!("../../../.ci/full").contains(" cargo xtask test --all-tiers "));
         let all = select("test --all-tiers", None);

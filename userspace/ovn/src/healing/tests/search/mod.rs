@@ -10,7 +10,8 @@
 //! If a router's MAC answers no traffic, only a routine probe finds that it has died. A node without
 //! the agent can be right by chance meanwhile, so there Safety allows the time of Recovery.
 //!
-//! `NEIGHSTEER_SEARCH_STEPS` sets the length of the histories, which is 2 by default.
+//! `NEIGHSTEER_SEARCH_STEPS` sets the length of the histories, which is 1 by default. The gate
+//! plays 2 steps, and the full run 3.
 
 mod history;
 mod play;
@@ -80,7 +81,7 @@ impl Search {
 
 fn search(is_ipv6: bool) {
     #[expect(clippy::disallowed_methods, reason = "only the test reads it")]
-    let steps = env::var("NEIGHSTEER_SEARCH_STEPS").map_or(2, |text| {
+    let steps = env::var("NEIGHSTEER_SEARCH_STEPS").map_or(1, |text| {
         text.parse()
             .expect("NEIGHSTEER_SEARCH_STEPS must be a number")
     });
@@ -103,7 +104,10 @@ fn search(is_ipv6: bool) {
             Play::timeline(*setup, history)
         );
     }
-    assert_eq!(states.into_iter().collect::<Vec<_>>(), STATES);
+    // One step cannot reach every state.
+    if steps > 1 {
+        assert_eq!(states.into_iter().collect::<Vec<_>>(), STATES);
+    }
 }
 
 #[test]
