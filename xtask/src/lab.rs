@@ -70,9 +70,14 @@ pub(crate) fn prepare(workspace: &Workspace) -> anyhow::Result<()> {
     build_ebpf::rebuild_if_stale(workspace)
 }
 
-/// Builds all binaries with the same features as the tests, so the artifacts can be reused.
+/// Downloads the default lab tools, and builds all binaries.
 pub(crate) fn build(workspace: &Workspace) -> anyhow::Result<()> {
     prepare(workspace)?;
+    build_programs(workspace)
+}
+
+/// Builds all binaries with the same features as the tests, so the artifacts can be reused.
+pub(crate) fn build_programs(workspace: &Workspace) -> anyhow::Result<()> {
     let mut cargo = workspace.cargo();
     // `--examples` turns on the features of the dev-dependencies. Without these, the tests would
     // compile tokio and everything that depends on it a second time.

@@ -8,6 +8,7 @@ mod smoke;
 mod summary;
 
 use std::{
+    collections::BTreeSet,
     env, panic,
     path::PathBuf,
     process::ExitCode,
@@ -22,6 +23,7 @@ use self::{runner::Runner, selection::Selection, summary::TierResult};
 use crate::{
     arm64, build_ebpf, exec,
     harness::{Counts, Tier, seed},
+    lab,
     setup::{
         self,
         fresh::{self, Release},
@@ -104,16 +106,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
     downloads::ensure(workspace, &tiers)?;
     build_ebpf::rebuild_if_stale(workspace)?;
-    let mut cargo = workspace.cargo();
-    if tiers
-        .iter()
-        .all(|tier| matches!(tier, Tier::Unit | Tier::Doc))
-    {
-        cargo.args(["test", "--workspace", "--lib", "--no-run", "--locked"]);
-    } else {
-        cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
-    }
-    exec::run_step("building the tests", &mut cargo)?;
+    build(workspace, &tiers)?;
 
     let results = run_tiers(workspace, args, &tiers, seed)?;
     ensure!(
@@ -123,6 +116,33 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         "no matching tests in the selected tiers; check --tier and --filter"
     );
     Ok(summary::print(&results, &skip_notices))
+}
+
+/// Builds only the test binaries that `tiers` run.
+fn build(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()> {
+    let mut cargo = workspace.cargo();
+    if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Vm) {
+        // That is nearly all of them, and one build keeps the cores busier than two.
+        cargo.args(["build", "--all-targets"]);
+    } else {
+        if tiers
+            .iter()
+            .any(|tier| !matches!(tier, Tier::Unit | Tier::Doc))
+        {
+            lab::build_programs(workspace)?;
+        }
+        let runs = plan::plan(&workspace.targets, tiers).into_iter();
+        let mut flags: BTreeSet<_> = runs.flat_map(|run| run.target_flags).collect();
+        // Doc tests cannot be built ahead, but their libraries can.
+        if flags.remove("--doc") {
+            flags.insert("--lib".to_owned());
+        }
+        cargo.args(["test", "--no-run"]).args(flags);
+    }
+    exec::run_step(
+        "building the tests",
+        cargo.args(["--workspace", "--locked"]),
+    )
 }
 
 /// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else, which also
