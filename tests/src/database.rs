@@ -213,8 +213,6 @@ pub(crate) fn run_tool(name: &'static str, command: &mut Command) -> Result<Stri
 }
 
 impl DatabaseServer {
-    /// The ovs-vswitchd database schema.
-    pub const OPEN_VSWITCH: Schema = Schema::OpenVswitch;
     /// The northbound database schema.
     pub const NORTHBOUND: Schema = Schema::Northbound;
     /// The southbound database schema.

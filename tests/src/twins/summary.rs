@@ -133,13 +133,6 @@ impl Summary {
     fn max_unconfirmed(&self) -> usize {
         1 + self.outcomes.len() / HISTORIES_PER_UNCONFIRMED
     }
-
-    /// The outcomes with a confirmed difference.
-    pub fn differences(&self) -> impl Iterator<Item = &Outcome> {
-        self.outcomes
-            .iter()
-            .filter(|outcome| outcome.finding.is_some())
-    }
 }
 
 impl fmt::Display for Summary {
