@@ -28,7 +28,7 @@ pub(crate) use self::{
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// List missing downloads without fetching them, and fail if there are any
-    #[arg(long, visible_alias = "no-install")]
+    #[arg(long)]
     check: bool,
 }
 
