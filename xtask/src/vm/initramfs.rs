@@ -2,12 +2,9 @@
 //! frequently used programs.
 
 use std::{
-    fs::File,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
 };
-
-use anyhow::{Context as _, ensure};
 
 use crate::{exec, files, setup::kernels::UnpackedKernel};
 
@@ -82,35 +79,11 @@ fn insmod_files(output: &str) -> impl Iterator<Item = &str> {
         .filter_map(|line| line.strip_prefix("insmod ")?.split_whitespace().next())
 }
 
-/// Packs `staging_dir` with the equivalent of `find . | cpio -o`.
 fn pack(archive: &Path, staging_dir: &Path, busybox: &Path) -> anyhow::Result<()> {
-    let output =
-        File::create(archive).with_context(|| format!("cannot create {}", archive.display()))?;
-    let mut find = Command::new("find")
-        .arg(".")
-        .current_dir(staging_dir)
-        .stdout(Stdio::piped())
-        .spawn()
-        .context("cannot run find")?;
-    let names = find
-        .stdout
-        .take()
-        .context("cannot read the output of find")?;
-    let cpio_status = Command::new(busybox)
-        .args(["cpio", "-o", "-H", "newc"])
-        .current_dir(staging_dir)
-        .stdin(names)
-        .stdout(output)
-        .stderr(Stdio::null())
-        .status()
-        .context("cannot run busybox")?;
-    let find_status = find.wait().context("cannot wait for find")?;
-    ensure!(
-        cpio_status.success() && find_status.success(),
-        "cannot pack {}",
-        archive.display()
-    );
-    Ok(())
+    let script = r#"find . | "$0" cpio -o -H newc >"$1""#;
+    let mut bash = Command::new("bash");
+    bash.args(["-o", "pipefail", "-c", script]);
+    exec::capture(bash.args([busybox, archive]).current_dir(staging_dir)).map(drop)
 }
 
 #[cfg(test)]
