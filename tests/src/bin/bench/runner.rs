@@ -213,8 +213,8 @@ impl Runner<'_> {
             Some(lab) => lab,
             None => {
                 report_activity("starting OVN");
-                // Pods go on the default network, the UDNs that send traffic, and the last UDN.
-                let udns_with_pods = simultaneous::UDNS.min(udns);
+                // Pods go on the default network, a tenth of the UDNs, and the last UDN.
+                let udns_with_pods = udns.div_ceil(10).max(simultaneous::UDNS).min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 Lab::builder()
                     .udns(udns)
