@@ -23,15 +23,10 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-/// Runs the plugin with the current process's arguments.
-#[must_use]
-pub fn run() -> ExitCode {
-    run_with_commit(None)
-}
 
-/// Like [`run`], but takes the commit the binary was built from.
+/// Runs the plugin with the current process's arguments. `commit` is the one it was built from.
 #[must_use]
-pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
+pub fn run(commit: Option<&str>) -> ExitCode {
     let words: Vec<_> = std::env::args_os()
         .skip(1)
         .map(|word| word.to_string_lossy().into_owned())

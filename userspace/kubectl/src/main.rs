@@ -1,5 +1,5 @@
 //! Entry point for `kubectl neighsteer`. The commands are implemented in the library crate.
 
 fn main() -> std::process::ExitCode {
-    neighsteer_kubectl::run_with_commit(neighsteer_commit::commit!())
+    neighsteer_kubectl::run(neighsteer_commit::commit!())
 }

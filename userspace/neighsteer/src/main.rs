@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    neighsteer::cli::main_with_commit(neighsteer_commit::commit!())
+    neighsteer::cli::main(neighsteer_commit::commit!())
 }

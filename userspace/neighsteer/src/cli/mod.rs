@@ -192,15 +192,10 @@ enum Command {
     Reference(commands::reference::ReferenceArgs),
 }
 
-/// Runs the command line and returns its exit code.
-#[must_use]
-pub fn main() -> ExitCode {
-    main_with_commit(None)
-}
 
-/// Like [`main`], but includes the build's commit in the version output.
+/// Runs the command line and returns its exit code. The version output has `commit`.
 #[must_use]
-pub fn main_with_commit(commit: Option<&str>) -> ExitCode {
+pub fn main(commit: Option<&str>) -> ExitCode {
     let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)))
         .and_then(|parsed| Ok((Cli::from_arg_matches(&parsed.matches)?, parsed)));
     let (cli, parsed) = match parsed {
