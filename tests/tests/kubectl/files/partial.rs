@@ -153,6 +153,28 @@ fn utf16_database_and_log_are_used_for_verdict() {
 }
 
 #[test]
+fn text_in_another_encoding_is_named_and_binary_files_are_not() {
+    let workdir = Workdir::new();
+    let without_mark =
+        |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
+    let advice = "it is not plain text in UTF-8: save it as UTF-8";
+    workdir.copy_databases(WORKER_1, "node");
+    workdir.write("node/core", b"\x7fELF\0\x02");
+    workdir.write("node/rotated.log", b"\0\0\0a line\n");
+    let output = workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
+    assert!(!output.stdout.contains(advice), "{}", output.stdout);
+
+    workdir.write("node/a.log", without_mark(RESUBMIT_WARNING));
+    let log = format!("node/a.log: {advice}");
+    workdir.check_from("node").expect(EXIT_OK, &[&log]);
+    workdir.check_from("node/a.log").expect(EXIT_ERROR, &[&log]);
+    let southbound = workdir.read_database(WORKER_1, "sb");
+    workdir.write("node/a_sbdb", without_mark(&southbound));
+    let database = format!("node/a_sbdb: {advice}");
+    workdir.check_from("node").expect(EXIT_FAULT, &[&database]);
+}
+
+#[test]
 fn database_truncated_before_routers_is_reported() {
     let workdir = Workdir::new();
     let southbound = workdir.read_database(WORKER_1, "sb");

@@ -247,11 +247,12 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     let token = match (&user.token, &user.token_file) {
         (Some(token), _) => token.expose_secret().to_owned(),
         (None, Some(path)) => {
-            let mut token = String::new();
-            File::open(path)
-                .and_then(|file| file.take(MAX_TOKEN).read_to_string(&mut token))
-                .context("cannot read the kubeconfig's token file")?;
-            token
+            let read = || {
+                let mut bytes = Vec::new();
+                File::open(path)?.take(MAX_TOKEN).read_to_end(&mut bytes)?;
+                io::Result::Ok(text::decode(&bytes)?.into_owned())
+            };
+            read().context("cannot read the kubeconfig's token file")?
         }
         (None, None) => return Ok(()),
     };

@@ -22,8 +22,8 @@ use std::{
 };
 
 use anyhow::ensure;
-use encoding_rs_io::DecodeReaderBytesBuilder;
 use neighsteer_bundles::{error::Error, integrity::DAMAGE_ADVICE};
+use neighsteer_common::plain_file::text::{NotText, decoder};
 use neighsteer_diagnosis::node_checks::Meters;
 use neighsteer_ovn::model::rows::monitored::Database;
 use neighsteer_ovsdb::file::{Contents, DatabaseFile, FileError, is_database};
@@ -95,14 +95,20 @@ impl Collector {
     /// Reads a non-archive file. `is_explicit` is set if the file was passed directly on the
     /// command line.
     pub(crate) fn add_file(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
-        // PowerShell's `>` writes UTF-16.
-        let mut content = DecodeReaderBytesBuilder::new()
-            .utf8_passthru(true)
-            .strip_bom(true)
-            .build(content);
+        let mut content = decoder(content);
         let mut head = Vec::new();
         if let Err(error) = content.by_ref().take(HEAD_BYTES).read_to_end(&mut head) {
             return self.record_failure(path, &error.into(), is_explicit);
+        }
+
+        // Reports have many binary files. Only one that should be text is worth a message.
+        if text::is_binary(&head) && !is_database(&head) && !is_named_like_archive(path) {
+            if is_explicit || is_named_like_database(path) {
+                return add_reason(&mut self.collected.read_errors, path, NotText);
+            }
+            if paths::is_named_like_text(path) {
+                add_reason(&mut self.collected.read_warnings, path, NotText);
+            }
         }
 
         let mut content = head.as_slice().chain(content);

@@ -29,6 +29,15 @@ pub(crate) struct LogSummary {
     pub(crate) last_timestamp: Text,
 }
 
+/// Returns `true` if the start of a file has a NUL between other bytes. Text may have NULs at its
+/// ends: log rotation leaves them at the start, and an interrupted copy at the end.
+pub(super) fn is_binary(head: &[u8]) -> bool {
+    let mut pieces = head
+        .split(|byte| *byte == 0)
+        .filter(|piece| !piece.is_empty());
+    pieces.nth(1).is_some()
+}
+
 /// Calls `on_line` with each line that contains `text`.
 fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) -> io::Result<()> {
     let mut file = BufReader::new(file);
@@ -40,11 +49,6 @@ fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) ->
         .read_until(b'\n', &mut line)?
         > 0
     {
-        // Strip NUL bytes to handle UTF-16 without a byte order mark.
-        let looks_like_utf16 = line.iter().take(4).any(|byte| *byte == 0);
-        if looks_like_utf16 {
-            line.retain(|byte| *byte != 0);
-        }
         if finder.find(&line).is_some() {
             on_line(&String::from_utf8_lossy(&line));
         }

@@ -136,7 +136,7 @@ fn parse_row(
 }
 
 impl<R: Read> DatabaseFile<R> {
-    /// Reads the schema.
+    /// Reads the schema. `file` must be UTF-8 without a byte order mark.
     ///
     /// # Errors
     /// Fails if the file does not begin with the schema of a standalone database.
@@ -145,7 +145,7 @@ impl<R: Read> DatabaseFile<R> {
         struct SchemaName {
             name: String,
         }
-        let mut records = Records::new(file)?;
+        let mut records = Records::new(file);
         let schema = records.next(MAX_SCHEMA_BYTES, |json| Box::<RawValue>::deserialize(json))?;
         let schema = schema.ok_or(FileError::Empty)?;
         let SchemaName { name } =

@@ -2,8 +2,8 @@
 //! `OVSDB JSON LENGTH SHA-1` header line followed by `LENGTH` bytes of JSON.
 //!
 //! Users copy these files with tools such as `kubectl exec` and `oc debug`, which may print their
-//! own messages around the data, re-encode it or stop early. The reader tolerates such messages
-//! and re-encoding, and distinguishes a truncated copy from a damaged one.
+//! own messages around the data, change its line endings or stop early. The reader tolerates such
+//! messages and line endings, and distinguishes a truncated copy from a damaged one.
 
 use std::io::{self, BufRead as _, BufReader, Read, Take};
 
@@ -20,15 +20,13 @@ const CHECKSUM_DIGITS: usize = 40;
 /// the records.
 const MAX_STRAY_OUTPUT_BYTES: usize = 4 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
-/// UTF-8 and UTF-16 byte order marks.
-const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
 /// Returns `true` if `head` looks like the start of a standalone or clustered database, ignoring
 /// any leading lines of stray output.
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
     let mut bytes = Vec::new();
-    let read = Records::new(head).and_then(|mut records| records.reader.read_to_end(&mut bytes));
+    let read = Records::new(head).reader.read_to_end(&mut bytes);
     let is_header = |line: &str| line.starts_with(STANDALONE) || line.starts_with(CLUSTERED);
     read.is_ok() && String::from_utf8_lossy(&bytes).lines().any(is_header)
 }
@@ -57,24 +55,21 @@ impl Header {
 }
 
 pub(super) struct Records<R> {
-    reader: BufReader<StripCrAndNul<R>>,
+    reader: BufReader<WithoutCrAndPadding<R>>,
     /// The 1-based number of the current record.
     pub(super) number: u64,
 }
 
 impl<R: Read> Records<R> {
-    pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut reader = BufReader::with_capacity(
-            BUFFER_BYTES,
-            StripCrAndNul {
-                file,
-                trailing_nuls: 0,
-            },
-        );
-        let head = reader.fill_buf()?;
-        let mark = BYTE_ORDER_MARKS.iter().find(|mark| head.starts_with(mark));
-        reader.consume(mark.map_or(0, |mark| mark.len()));
-        Ok(Self { reader, number: 0 })
+    pub(super) fn new(file: R) -> Self {
+        let file = WithoutCrAndPadding {
+            file,
+            is_after_nul: false,
+        };
+        Self {
+            reader: BufReader::with_capacity(BUFFER_BYTES, file),
+            number: 0,
+        }
     }
 
     /// Returns an error reporting the current record as damaged.
@@ -169,9 +164,7 @@ impl<R: Read> Records<R> {
                 if is_first && skipped_bytes > 0 {
                     return Err(FileError::NoSchema);
                 }
-                // An interrupted copy can leave a preallocated file padded with zeros. A single
-                // trailing NUL is normal for UTF-16.
-                if self.reader.get_ref().trailing_nuls > 1 {
+                if self.reader.get_ref().is_after_nul {
                     return Err(FileError::CutOff);
                 }
                 return Ok(None);
@@ -211,7 +204,7 @@ impl<R: Read> Records<R> {
 
 /// A reader that hashes a record's body as it is consumed.
 pub(super) struct Body<'a, R> {
-    bytes: Take<&'a mut BufReader<StripCrAndNul<R>>>,
+    bytes: Take<&'a mut BufReader<WithoutCrAndPadding<R>>>,
     hash: Sha1,
     /// Whether a newline has been read. An intact body ends with one.
     has_line_break: bool,
@@ -228,34 +221,31 @@ impl<R: Read> Read for Body<'_, R> {
 }
 
 /// A reader that strips CR and NUL bytes, neither of which ovsdb-server ever writes.
-/// `kubectl exec -t` inserts CRs, and PowerShell's `>` inserts both when it converts ASCII to
-/// UTF-16. The checksums verify that stripping them restored the original file.
-struct StripCrAndNul<R> {
+/// `kubectl exec -t` inserts CRs, and an interrupted copy can leave a preallocated file padded with
+/// NULs. The checksums verify that stripping them restored the original file.
+struct WithoutCrAndPadding<R> {
     file: R,
-    /// The number of consecutive NUL bytes at the end of the data read so far.
-    trailing_nuls: usize,
+    /// Whether the data read so far ends with a NUL.
+    is_after_nul: bool,
 }
 
-impl<R: Read> Read for StripCrAndNul<R> {
+impl<R: Read> Read for WithoutCrAndPadding<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let length = self.file.read(buffer)?;
-            let chunk = buffer.get_mut(..length).unwrap_or_default();
-            let trailing_nuls = chunk.iter().rev().take_while(|byte| **byte == 0).count();
-            // A chunk of only NULs continues the run from the previous chunk.
-            self.trailing_nuls = if trailing_nuls == length {
-                self.trailing_nuls.saturating_add(trailing_nuls)
-            } else {
-                trailing_nuls
-            };
-            if !chunk.contains(&b'\r') && !chunk.contains(&0) {
+            let chunk = buffer.get(..length).unwrap_or_default();
+            let is_clean = !self.is_after_nul && !chunk.contains(&b'\r') && !chunk.contains(&0);
+            if is_clean || length == 0 {
                 return Ok(length);
             }
-            let kept: Vec<_> = chunk
-                .iter()
-                .copied()
-                .filter(|byte| !b"\r\0".contains(byte))
-                .collect();
+            let mut kept = Vec::new();
+            for &byte in chunk.iter().filter(|byte| **byte != b'\r') {
+                if byte != 0 {
+                    // NULs with data after them are a hole, which must spoil its record.
+                    kept.push(if self.is_after_nul { 0 } else { byte });
+                }
+                self.is_after_nul = byte == 0;
+            }
             // Copy the kept bytes back. If there are none, read on, since 0 would signal EOF.
             if !kept.is_empty() {
                 return kept.as_slice().read(buffer);

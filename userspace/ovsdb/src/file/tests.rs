@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use neighsteer_common::plain_file::text::decoder;
 use proptest::{collection, option, prelude::*};
 use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
@@ -182,7 +183,9 @@ proptest! {
             with_messages.as_bytes(),
             file.trim_end().as_bytes(),
         ];
-        for bytes in copies {
+        for copy in copies {
+            let text = io::read_to_string(decoder(copy)).unwrap();
+            let bytes = text.as_bytes();
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
             let (_, final_state) = checkpoints.last().unwrap();
@@ -204,6 +207,19 @@ fn flipped_bit_before_short_last_record_is_not_taken_for_truncation() {
             assert!(read(&bytes).is_err(), "byte {position}, bit {bit}");
         }
     }
+}
+
+#[test]
+fn zeros_are_padding_only_at_the_end() {
+    let intact = schema() + &record(&json!({"_date": DATE_MS}));
+    let last = record(&json!({"_date": DATE_MS + 1}));
+    let zeros = "\0".repeat(100_000);
+    for length in [0, 5, last.len() - 5] {
+        let contents = read(format!("{intact}{}{zeros}", &last[..length]).as_bytes()).unwrap();
+        assert!(contents.is_cut_off && contents.at_ms == Some(DATE_MS));
+    }
+    let with_hole = read(format!("{intact}{zeros}{last}").as_bytes());
+    assert!(matches!(with_hole, Err(FileError::Damaged(3))));
 }
 
 #[test]

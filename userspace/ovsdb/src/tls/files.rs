@@ -1,8 +1,8 @@
 //! Reads keys and certificates from PEM files.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
 
-use neighsteer_common::plain_file::text;
+use neighsteer_common::plain_file;
 use tokio_rustls::rustls::{
     RootCertStore,
     pki_types::{
@@ -13,19 +13,12 @@ use tokio_rustls::rustls::{
 
 use super::error::{Cause, TlsError};
 
+/// The maximum size of a PEM file. A system's whole bundle of authorities has about 200 kB.
+const MAX_PEM_BYTES: u64 = 16 << 20;
+
 fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
-    // Reading a FIFO could block the thread forever.
-    let read = || {
-        if !fs::metadata(path)?.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        // If decoding fails, pass the raw bytes through so that they are reported as malformed PEM.
-        fs::read(path).map(|bytes| match text::decode(&bytes) {
-            Ok(text) => text.as_bytes().to_vec(),
-            Err(_) => bytes.clone(),
-        })
-    };
-    read().map_err(|source| {
+    let text = plain_file::read_text(path, MAX_PEM_BYTES);
+    text.map(String::into_bytes).map_err(|source| {
         let problem = format!("cannot read {}", path.display());
         TlsError::unusable(problem, Some(source.into()))
     })

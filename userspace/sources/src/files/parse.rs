@@ -168,7 +168,7 @@ mod tests {
             let error = parse(text.as_bytes()).unwrap_err();
             assert_eq!(error, "1 of its documents lacks apiVersion or kind");
         }
-        assert_eq!(parse(b"a: \0").unwrap_err(), "it is binary data, not text");
+        assert_eq!(parse(b"a: \0").unwrap_err(), text::NotText.to_string());
     }
 
     #[test]

@@ -67,7 +67,7 @@ fn manifest_text(names: &[String], layout: Layout) -> String {
 
 proptest! {
     #[test]
-    fn all_layouts_and_encodings_parse_to_same_nodes(
+    fn all_layouts_and_accepted_encodings_parse_to_same_nodes(
         names in vec("n[a-z0-9]{0,8}x", 1..5),
         layout in prop::sample::select(LAYOUTS),
         line_end in prop::sample::select(vec!["\n", "\r\n", "\r"]),
@@ -81,6 +81,10 @@ proptest! {
             Encoding::Utf16Le => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             Encoding::Utf16Be => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         };
+        if bom.is_empty() && !matches!(encoding, Encoding::Utf8) {
+            prop_assert!(parse(&bytes).unwrap_err().ends_with("save it as UTF-8"));
+            return Ok(());
+        }
         let nodes = parse(&bytes).unwrap().nodes;
         let parsed_names: Vec<_> = nodes.iter().map(|(name, _)| name.to_string()).collect();
         prop_assert_eq!(parsed_names, names);

@@ -286,7 +286,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["pf0hpf"],
         configured: &[],
-        host_port: Err("class/net/pf0hpf/phys_port_name cannot be read: it is binary data"),
+        host_port: Err("class/net/pf0hpf/phys_port_name cannot be read: it is not plain text"),
         uplinks: &["pf0hpf"],
     },
     Layout {

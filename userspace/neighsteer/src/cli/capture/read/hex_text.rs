@@ -4,9 +4,12 @@
 //! Tools such as tcpdump print a *description* of each frame above its dump. Lines that are not hex
 //! are therefore held back, and only reported as errors if no dump follows.
 
-use std::{collections::VecDeque, io};
+use std::{
+    collections::VecDeque,
+    io::{self, BufRead as _, BufReader, Read as _},
+};
 
-use neighsteer_common::plain_file::text::{Encoding, Line, Lines};
+use neighsteer_common::plain_file::text::{NotText, decoder};
 
 use super::{
     hex_line::{OD_OFFSET_DIGITS, Row, WrapStyle, parse_plain},
@@ -14,7 +17,7 @@ use super::{
     link::{CapturedFrame, Link},
 };
 
-/// Maximum line length in characters. Allows three per byte, plus room for a comment.
+/// Maximum line length in bytes. Allows three per byte of the frame, plus room for a comment.
 const MAX_LINE: usize = 4 * MAX_FRAME;
 /// How many lines of prose may precede a dump. `tshark -V` prints hundreds.
 const MAX_DESCRIPTION_LINES: usize = 1_000;
@@ -36,7 +39,8 @@ type FrameResult = Result<CapturedFrame, CaptureError>;
 
 /// Reads frames from hex text.
 pub(super) struct HexText<'a> {
-    lines: Lines<Input<'a>>,
+    /// The input as UTF-8.
+    input: Input<'a>,
     /// The first bytes of the input in hex, for errors.
     start: String,
     line_number: u64,
@@ -95,10 +99,9 @@ impl Layout {
 }
 
 impl<'a> HexText<'a> {
-    pub(super) fn new(input: Input<'a>, start: &[u8]) -> Result<Self, CaptureError> {
-        let encoding = Encoding::detect(start).map_err(|error| unknown_format(&error))?;
-        Ok(Self {
-            lines: Lines::new(input, encoding, MAX_LINE),
+    pub(super) fn new(input: Input<'a>, start: &[u8]) -> Self {
+        Self {
+            input: Box::new(BufReader::new(decoder(input))),
             start: hex(start),
             line_number: 0,
             may_be_other_format: true,
@@ -109,16 +112,15 @@ impl<'a> HexText<'a> {
             has_warned: false,
             current_dump: None,
             ready: VecDeque::new(),
-        })
+        }
     }
 
     pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         while self.ready.is_empty() {
             self.line_number += 1;
-            match self.lines.next_line() {
-                Ok(Some(Line::Text(text))) => self.push_line(&without_formatting(text)),
-                Ok(Some(Line::TooLong)) => self.add_plain_line(Err(too_long())),
-                Ok(None) => {
+            match self.read_line() {
+                Ok(true) => {}
+                Ok(false) => {
                     self.finish_dump();
                     self.report_pending_errors();
                     break;
@@ -130,6 +132,33 @@ impl<'a> HexText<'a> {
             }
         }
         self.ready.pop_front().transpose()
+    }
+
+    /// Reads and handles a line. Returns `false` at the end of the input.
+    fn read_line(&mut self) -> io::Result<bool> {
+        let mut bytes = Vec::new();
+        let mut limited = self.input.by_ref().take(MAX_LINE as u64);
+        if limited.read_until(b'\n', &mut bytes)? == 0 {
+            return Ok(false);
+        }
+        if bytes.contains(&0) {
+            return Err(NotText.into());
+        }
+        if bytes.len() == MAX_LINE && !bytes.ends_with(b"\n") {
+            self.input.skip_until(b'\n')?;
+            self.add_plain_line(Err(too_long()));
+            return Ok(true);
+        }
+        let line = str::from_utf8(&bytes).or(Err(NotText))?;
+        if line.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(NotText.into());
+        }
+        // A CR alone also ends a line. As a space, it would join two frames.
+        for (index, line) in line.lines().flat_map(|line| line.split('\r')).enumerate() {
+            self.line_number += u64::from(index > 0);
+            self.push_line(&without_formatting(line));
+        }
+        Ok(true)
     }
 
     fn push_line(&mut self, line: &str) {
@@ -291,7 +320,10 @@ impl<'a> HexText<'a> {
 
     fn read_error(&self, error: &io::Error) -> CaptureError {
         if self.may_be_other_format && error.kind() == io::ErrorKind::InvalidData {
-            unknown_format(&format!("it starts with the bytes {}", self.start))
+            unknown_format(&format!(
+                "it starts with the bytes {}; unpack it, or save it as UTF-8",
+                self.start
+            ))
         } else {
             CaptureError::File(format!("cannot read line {}: {error}", self.line_number))
         }
@@ -403,15 +435,15 @@ fn decode(bytes: &[u8]) -> Result<CapturedFrame, String> {
     link.frame(bytes, UNKNOWN_WIRE_LENGTH)
 }
 
-/// Strips terminal colours (printed by xxd) and replaces non-breaking spaces (copied from web
-/// pages).
-fn without_formatting(line: String) -> String {
-    let line = if line.contains('\x1b') {
+/// Strips terminal colours (printed by xxd) and the byte order marks of joined files, and replaces
+/// non-breaking spaces (copied from web pages).
+fn without_formatting(line: &str) -> String {
+    let line = line.trim_start_matches('\u{feff}').replace('\u{a0}', " ");
+    if line.contains('\x1b') {
         anstream::adapter::strip_str(&line).to_string()
     } else {
         line
-    };
-    line.replace('\u{a0}', " ")
+    }
 }
 
 /// Whether a line is empty, or a summary that tcpdump or `xxd -i` prints after the last frame. A

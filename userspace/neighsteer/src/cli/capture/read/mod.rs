@@ -46,6 +46,14 @@ pub(crate) fn open(path: Option<&Path>) -> anyhow::Result<Box<dyn Read>> {
     Ok(Box::new(file))
 }
 
+/// Adds the name of the file to an error about its content.
+pub(crate) fn name_file(error: anyhow::Error, path: Option<&Path>) -> anyhow::Error {
+    match path.filter(|path| path.as_os_str() != "-") {
+        Some(path) if error.is::<CaptureError>() => error.context(path.display().to_string()),
+        _ => error,
+    }
+}
+
 impl<'a> Capture<'a> {
     /// Detects the format from the first bytes. Empty input is treated as an empty capture.
     ///
@@ -61,7 +69,7 @@ impl<'a> Capture<'a> {
             [0x0a, 0x0d, 0x0d, 0x0a] => Format::Pcapng(Pcapng::new(input)),
             // The half of the magic number that all pcap variants share, in either byte order.
             [_, _, 0xb2, 0xa1] | [0xa1, 0xb2, _, _] => Format::Pcap(Pcap::new(input)?),
-            _ => Format::Hex(HexText::new(input, &start)?),
+            _ => Format::Hex(HexText::new(input, &start)),
         }))
     }
 

@@ -301,8 +301,30 @@ fn unknown_format_is_rejected() {
     let (_, errors) = read_all(b"\x7fELF\x02\x01\x01\0");
     assert_eq!(
         errors,
-        ["the input is neither pcap nor pcapng nor hex text: it starts with the bytes 7f454c46"]
+        ["the input is neither pcap nor pcapng nor hex text: it starts with the bytes 7f454c46; \
+         unpack it, or save it as UTF-8"]
     );
+}
+
+#[test]
+fn hex_in_another_encoding_is_rejected() {
+    for text in [
+        &b"0\0a\0\n\0"[..],
+        b"\x000\0a\0\n",
+        b"\xff\xfe\0\x000\0\0\0a\0\0\0",
+        b"\xff\xfe0\0a\x000",
+        b"0a # caf\xe9\n",
+    ] {
+        let (frames, errors) = read_all(text);
+        assert!(frames.is_empty(), "{text:x?}");
+        assert!(errors[0].ends_with("save it as UTF-8"), "{errors:?}");
+    }
+}
+
+#[test]
+fn any_line_ending_separates_frames() {
+    let text = "\u{feff}# three\r0a\r0b\r\n\u{feff}0c\r";
+    assert_eq!(read_valid(text.as_bytes()), [[10], [11], [12]]);
 }
 
 #[test]

@@ -90,7 +90,8 @@ struct Line {
 /// Prints a verdict for each frame. Returns [`Finding::Found`] if any frame was unreadable.
 pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let input = read::open(args.file.as_deref())?;
-    let summary = print_all(args.policy.policy().as_ref(), input, output)?;
+    let summary = print_all(args.policy.policy().as_ref(), input, output)
+        .map_err(|error| read::name_file(error, args.file.as_deref()))?;
     if let Some(error) = &summary.error {
         print_to_stderr(&format!("error: {error}"));
     }

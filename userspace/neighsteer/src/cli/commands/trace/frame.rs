@@ -126,9 +126,13 @@ impl FrameArgs {
             }
             None => read::open(self.pcap.as_deref())?,
         };
-        let mut capture = Capture::new(input).context("cannot read the frame")?;
+        let unreadable = |error| {
+            let error = anyhow::Error::new(error).context("cannot read the frame");
+            read::name_file(error, self.pcap.as_deref())
+        };
+        let mut capture = Capture::new(input).map_err(unreadable)?;
         let mut frames = Vec::new();
-        while let Some(frame) = capture.next_frame().context("cannot read the frame")? {
+        while let Some(frame) = capture.next_frame().map_err(unreadable)? {
             let index = frames.len() + 1;
             let length = frame.bytes.len();
             ensure!(
