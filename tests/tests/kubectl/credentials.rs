@@ -9,7 +9,7 @@ use neighsteer_tests::exit_code::EXIT_OK;
 use std::{fs, process::Command};
 
 use crate::{
-    network::{MockNetwork, NO_ENV, TOKEN_ACCEPTED},
+    network::{MockNetwork, NO_ENV, NO_REQUESTS, TOKEN_ACCEPTED},
     plugin::{PluginOutput, binary},
     routes::{cluster_fields, start_tls_server},
 };
@@ -167,4 +167,81 @@ fn credential_plugin_reruns_after_token_expiry() {
     network.write("login.sh", &format!("{stale_token_first}\n{script}"));
     write_config(&network, port, &exec);
     network.expect_from_agent(NO_ENV, &[TOKEN_ACCEPTED]);
+}
+
+#[test]
+fn credentials_that_kubectl_refuses_are_refused() {
+    let (network, port) = start_tls_server();
+    network.write("token", "invented-token");
+    let exec = write_login_script(&network, r#""token": "invented-token""#);
+    let token = "token: invented-token";
+    let certificate = format!("{token}, client-certificate: ca.crt, client-key: ca.crt");
+    for (user, error) in [
+        (format!("{token}, username: a"), "a token and a username"),
+        (format!("{token}, password: invented"), "or password"),
+        (format!("{token}, username: a, password: b"), "a token and"),
+        ("tokenFile: token, username: a".into(), "tokenFile and"),
+        (
+            format!("{certificate}, client-certificate-data: invented"),
+            "client-certificate-data are set",
+        ),
+        (
+            format!("{certificate}, client-key-data: invented"),
+            "client-key-data are set",
+        ),
+    ] {
+        write_config(&network, port, &user);
+        network.expect_from_kubectl_and_plugin("", NO_ENV, NO_REQUESTS);
+        network.expect_message(NO_ENV, NO_REQUESTS, error);
+    }
+    write_config(&network, port, token);
+    network.expect_from_kubectl_and_plugin("--user gone --token invented-token", NO_ENV, &[]);
+
+    // kubectl is not run for the rest, because Debian 12's version 1.20 lacks some of these checks.
+    write_config(&network, port, &exec.replace("IfAvailable", "Always"));
+    network.expect_message(NO_ENV, NO_REQUESTS, "there is no terminal");
+    write_config(&network, port, &write_login_script(&network, ""));
+    network.expect_message(NO_ENV, NO_REQUESTS, "no usable credentials");
+    for (user, context, error) in [
+        ("{name: u, user: {token: old}}", "", "two users"),
+        ("", "{name: c, context: {cluster: c}}", "two contexts"),
+    ] {
+        write_config_with_entries(&network, port, token, user, context);
+        network.expect_message(NO_ENV, NO_REQUESTS, error);
+    }
+}
+
+#[test]
+fn surprising_credentials_get_a_warning() {
+    let (network, port) = start_tls_server();
+    network.write("token", "invented-token");
+    let identity = rcgen::generate_simple_self_signed(["user".to_owned()]).unwrap();
+    network.write("user.crt", &identity.cert.pem());
+    network.write("user.key", &identity.signing_key.serialize_pem());
+    let exec = write_login_script(&network, r#""token": "invented-token""#);
+    for (user, expected, warning) in [
+        (
+            format!("{exec}, username: a"),
+            &[TOKEN_ACCEPTED][..],
+            "exec is used",
+        ),
+        (
+            "username: a, password: ''".into(),
+            &["login a:"],
+            "empty password",
+        ),
+        (
+            "token: old, tokenFile: token".into(),
+            &[TOKEN_ACCEPTED],
+            "remove tokenFile",
+        ),
+        (
+            format!("{exec}, client-certificate: user.crt, client-key: user.key"),
+            NO_REQUESTS,
+            "remove client-certificate",
+        ),
+    ] {
+        write_config(&network, port, &user);
+        network.expect_message(NO_ENV, expected, warning);
+    }
 }

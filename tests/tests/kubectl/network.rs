@@ -221,7 +221,7 @@ impl MockNetwork {
     }
 
     /// Runs a client and asserts that the request log equals `expected`. Returns the client's
-    /// standard error.
+    /// output.
     #[track_caller]
     pub fn run(
         &self,
@@ -235,8 +235,9 @@ impl MockNetwork {
             .env("HOME", self.folder())
             .env("KUBECONFIG", "config");
         client.envs(variables.iter().copied()).stdin(Stdio::null());
+        let stdout = self.folder().join("stdout");
         let mut child = client
-            .stdout(Stdio::null())
+            .stdout(fs::File::create(&stdout).unwrap())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
@@ -259,7 +260,7 @@ impl MockNetwork {
         requests.dedup();
         let config = fs::read_to_string(self.folder().join("config")).unwrap_or_default();
         assert_eq!(requests, expected, "{client:?}\n{config}\n{stderr}");
-        stderr
+        stderr + &fs::read_to_string(stdout).unwrap()
     }
 
     /// Runs kubectl and the plugin with `flags`, and checks their requests.
@@ -303,6 +304,17 @@ impl MockNetwork {
     #[track_caller]
     pub fn expect_from_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.run(self.agent(&["--kubeconfig=config"]), variables, expected);
+    }
+
+    /// Runs the plugin and the agent, and checks their requests. Each must print `message` once,
+    /// and no secret. In these tests, secrets contain the word "invented".
+    #[track_caller]
+    pub fn expect_message(&self, variables: &[(&str, &str)], expected: &[&str], message: &str) {
+        for client in [plugin(), self.agent(&["--kubeconfig=config"])] {
+            let output = self.run(client, variables, expected);
+            assert_eq!(output.matches(message).count(), 1, "{message}: {output}");
+            assert!(!output.contains("invented"), "{output}");
+        }
     }
 
     /// Builds an agent command that lists Nodes. Its Open vSwitch and OVN paths point to a

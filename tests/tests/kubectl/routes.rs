@@ -4,12 +4,15 @@
 //! Each check lists the expected request log. A proxy logs `METHOD HOST LOGIN`, with `-` for no
 //! login, and the server logs [`TOKEN_ACCEPTED`]. An empty log means that no request got through.
 
+use std::fs;
+
 use crate::{
     certificates::Chain,
-    network::{MockNetwork, NO_ENV, NO_REQUESTS, TOKEN_ACCEPTED},
+    network::{MockNetwork, NO_ENV, NO_REQUESTS, TOKEN_ACCEPTED, plugin},
 };
 
 const NO_EXTRA_USER_FIELDS: &str = "";
+const NO_PROXY_ADVICE: &str = "add the API server to NO_PROXY";
 
 /// Starts a server whose CA certificate is in `ca.crt`. Returns the network and the server's port.
 pub fn start_tls_server() -> (MockNetwork, u16) {
@@ -157,5 +160,60 @@ fn flags_override_kubeconfig() {
                 NO_REQUESTS
             },
         );
+    }
+}
+
+#[test]
+fn clusters_that_kubectl_refuses_are_refused() {
+    let (network, port) = start_tls_server();
+    let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
+    network.write("indented.crt", &format!("\n{pem}").replace('\n', "\n  "));
+    network.write("header.crt", &pem.replacen('\n', "\nComment: a\n\n", 1));
+    for (fields, error) in [
+        (
+            "certificate-authority: ca.crt, insecure-skip-tls-verify: true",
+            "both insecure-skip-tls-verify and certificate-authority",
+        ),
+        ("insecure-skip-tls-verify: 'true'", "without quotes"),
+        ("insecure-skip-tls-verify: 'false'", "without quotes"),
+        (
+            "certificate-authority: ca.crt, certificate-authority-data: invented",
+            "certificate-authority-data are set",
+        ),
+        ("certificate-authority: indented.crt", "not valid PEM"),
+        ("certificate-authority: header.crt", "not valid PEM"),
+    ] {
+        let cluster = format!("server: 'https://127.0.0.1:{port}', {fields}");
+        network.write_config(&cluster, NO_EXTRA_USER_FIELDS);
+        network.expect_from_kubectl_and_plugin("", NO_ENV, NO_REQUESTS);
+        network.expect_message(NO_ENV, NO_REQUESTS, error);
+    }
+}
+
+#[test]
+fn authority_may_have_a_byte_order_mark() {
+    let (network, port) = start_tls_server();
+    network.write_config(&cluster_fields("127.0.0.1", port), NO_EXTRA_USER_FIELDS);
+    let path = network.folder().join("ca.crt");
+    let pem = fs::read_to_string(&path).unwrap();
+    let marked = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [marked.into_bytes(), utf16] {
+        fs::write(&path, bytes).unwrap();
+        network.expect_from_plugin_and_agent(NO_ENV, &[TOKEN_ACCEPTED]);
+    }
+}
+
+#[test]
+fn proxy_error_suggests_no_proxy_and_hides_the_login() {
+    let (mut network, port) = start_tls_server();
+    let proxy = format!("http://a:invented@127.0.0.1:{}", network.refusing_proxy());
+    network.write_config(&cluster_fields("0.0.0.0", port), NO_EXTRA_USER_FIELDS);
+    // NO_PROXY is compared with the server's address, not with the proxy's.
+    let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
+    for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
+        let output = network.run(client, &variables, NO_REQUESTS);
+        assert!(output.contains(NO_PROXY_ADVICE), "{output}");
+        assert!(!output.contains("invented"), "{output}");
     }
 }

@@ -3,12 +3,13 @@
 
 use std::fs;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kube::{
     Config,
     config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError},
 };
+use neighsteer_common::plain_file::text;
 use secrecy::{ExposeSecret as _, SecretString};
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use crate::{credential_plugin::has_credentials, error::Error, warning::Warn};
 
@@ -42,7 +43,8 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         namespace,
     } = current_context(kubeconfig)?;
     normalize(&mut cluster, &mut user);
-    warn_about_conflicts(&cluster, &user, warn);
+    refuse_conflicts(&cluster, &user)?;
+    warn_about_empty_password(&user, warn);
     prefer_token_file(&mut user, warn);
 
     // This conversion is meant for credential plugins, but it also loads the CA for us.
@@ -54,11 +56,13 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     }
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
     let ca_pem = exec_cluster.certificate_authority_data.as_deref();
-    let ca_certificates = ca_pem.map(|pem| decode_certificates(pem, warn));
-    let verifies_server = has_tls && !is_insecure;
-    if verifies_server && ca_certificates.as_ref().is_some_and(Vec::is_empty) {
-        return Err(Error::Setting("the certificate authority is not valid PEM"));
+    let ca_pem = ca_pem.filter(|_| has_tls);
+    if is_insecure && ca_pem.is_some() {
+        return Err(Error::Setting(
+            "both insecure-skip-tls-verify and certificate-authority are set: remove one",
+        ));
     }
+    let ca_certificates = ca_pem.map(decode_certificates).transpose()?;
 
     // Like kubectl, never send credentials over plain HTTP.
     if !has_tls {
@@ -138,49 +142,37 @@ fn prefer_token_file(user: &mut AuthInfo, warn: Warn) {
     }
 }
 
-/// Warns about conflicting settings. kubectl rejects these, whereas kube ignores one of the two.
-fn warn_about_conflicts(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
-    let has_ca_file = cluster.certificate_authority.is_some();
-    let has_ca_data = cluster.certificate_authority_data.is_some();
-    let has_username = user.username.is_some();
-    let has_password = user.password.is_some();
-    if cluster.insecure_skip_tls_verify == Some(true) && (has_ca_file || has_ca_data) {
-        warn(
-            "the kubeconfig sets both insecure-skip-tls-verify and certificate-authority, so the \
-             server is not verified: remove insecure-skip-tls-verify",
-        );
+/// Refuses conflicting settings, as kubectl does. kube would ignore one of the two.
+fn refuse_conflicts(cluster: &Cluster, user: &AuthInfo) -> Result<(), Error> {
+    let conflicts = [
+        (
+            cluster.certificate_authority.is_some() && cluster.certificate_authority_data.is_some(),
+            "both certificate-authority and certificate-authority-data are set: remove one",
+        ),
+        (
+            user.client_certificate.is_some() && user.client_certificate_data.is_some(),
+            "both client-certificate and client-certificate-data are set: remove one",
+        ),
+        (
+            user.client_key.is_some() && user.client_key_data.is_some(),
+            "both client-key and client-key-data are set: remove one",
+        ),
+        (
+            user.token.is_some() && (user.username.is_some() || user.password.is_some()),
+            "both a token and a username or password are set: remove one",
+        ),
+        (
+            user.token_file.is_some() && user.username.is_some(),
+            "both tokenFile and username are set: remove one",
+        ),
+    ];
+    match conflicts.into_iter().find(|(is_found, _)| *is_found) {
+        Some((_, error)) => Err(Error::Setting(error)),
+        None => Ok(()),
     }
-    if has_ca_file && has_ca_data {
-        warn(
-            "the kubeconfig sets both certificate-authority and certificate-authority-data, so \
-             the file is ignored: remove one of them",
-        );
-    }
-    if user.client_certificate.is_some() && user.client_certificate_data.is_some() {
-        warn(
-            "the kubeconfig sets both client-certificate and client-certificate-data, so the \
-             file is ignored: remove one of them",
-        );
-    }
-    if user.client_key.is_some() && user.client_key_data.is_some() {
-        warn(
-            "the kubeconfig sets both client-key and client-key-data, so the file is ignored: \
-             remove one of them",
-        );
-    }
-    if user.token.is_some() {
-        if has_username && has_password {
-            warn(
-                "the kubeconfig sets a username and password, so its token is ignored: remove \
-                 either the token or the username and password",
-            );
-        } else if has_username || has_password {
-            warn(
-                "the kubeconfig combines token with username or password, but only the token is \
-                 used: remove the username or password",
-            );
-        }
-    }
+}
+
+fn warn_about_empty_password(user: &AuthInfo, warn: Warn) {
     if let Some(password) = &user.password
         && password.expose_secret().is_empty()
     {
@@ -193,41 +185,22 @@ fn warn_about_conflicts(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
 
 /// Decodes the certificates in a PEM file to DER. Like Go, this skips blocks that are commented out
 /// or malformed.
-fn decode_certificates(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
-    let pem = String::from_utf8_lossy(pem);
-    // Parse each block separately so that a missing END marker does not swallow the next one.
-    let parts = pem.split("-----BEGIN CERTIFICATE-----");
-    let preceding_texts = parts.clone();
-    let blocks = parts.skip(1);
-    preceding_texts
-        .zip(blocks)
-        .filter_map(|(before, block)| decode_block(before, block, warn))
-        .collect()
-}
-
-/// Decodes one certificate. `before` and `block` are the text before and after its BEGIN marker.
-fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
-    // The text on the marker's own line. A `#` there comments the block out.
-    let prefix = before.rsplit('\n').next()?;
-    if prefix.contains('#') {
-        return None;
+fn decode_certificates(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let pem = text::decode(pem).or(Err(Error::Setting(
+        "the certificate authority is not valid PEM: save it as UTF-8",
+    )))?;
+    // Start anew at each block, so that one without its END marker does not swallow the next.
+    let pem = format!("\n{pem}");
+    let certificates: Vec<_> = pem
+        .match_indices("\n-----BEGIN CERTIFICATE-----")
+        .filter_map(|(start, _)| CertificateDer::pem_slice_iter(pem.as_bytes().get(start..)?).next())
+        .flatten()
+        .map(|certificate| certificate.to_vec())
+        .collect();
+    if certificates.is_empty() {
+        return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
-    let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
-    // Lines with a colon are PEM headers.
-    let lines = base64.lines().filter(|line| !line.contains(':'));
-    let der = STANDARD
-        .decode(lines.flat_map(str::split_whitespace).collect::<String>())
-        .ok()?;
-    if base64.contains(':') {
-        warn("certificate-authority has a header line after BEGIN CERTIFICATE: remove that line");
-    }
-    if !prefix.is_empty() {
-        warn(
-            "certificate-authority has a byte order mark or other text before BEGIN \
-             CERTIFICATE: remove that text",
-        );
-    }
-    Some(der)
+    Ok(certificates)
 }
 
 /// Unsets empty and unused fields, and unwraps base64 data, to match what kubectl reads.

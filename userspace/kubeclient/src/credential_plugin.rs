@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::{sync::Mutex, task::spawn_blocking};
 use tower::BoxError;
 
-use crate::warning::Warn;
+use crate::{error::Error, warning::Warn};
 
 /// The plugin's output. Does not implement `Debug`, to avoid leaking secrets.
 #[derive(Deserialize)]
@@ -56,7 +56,7 @@ impl CredentialPlugin {
     ///
     /// Returns `None` if no plugin is configured or the user has other credentials, in which case
     /// the plugin is removed without being run.
-    pub(crate) fn start(user: &mut AuthInfo, warn: Warn) -> Result<Option<Self>, AuthError> {
+    pub(crate) fn start(user: &mut AuthInfo, warn: Warn) -> Result<Option<Self>, Error> {
         let Some(exec) = user.exec.take() else {
             return Ok(None);
         };
@@ -77,19 +77,15 @@ impl CredentialPlugin {
         }
         if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !io::stdin().is_terminal()
         {
-            warn(
-                "the kubeconfig sets interactiveMode to Always, but the credential plugin runs \
-                 without a terminal: use IfAvailable instead",
-            );
+            return Err(Error::Setting(
+                "interactiveMode is Always, but there is no terminal: use IfAvailable instead",
+            ));
         }
 
         let status = run(&exec)?;
         let token = status.token()?;
         if token.header.is_none() && status.certificate_and_key().is_none() {
-            warn(
-                "the kubeconfig's credential plugin returned neither a token nor a certificate, \
-                 so no credentials are sent",
-            );
+            return Err(AuthError::ExecPluginFailed.into());
         }
         let token = Mutex::new(token);
         if let Some((certificate, key)) = status.certificate_and_key() {

@@ -1,6 +1,6 @@
 //! Errors that can occur while building a Kubernetes client.
 
-use kube::config::KubeconfigError;
+use kube::{client::AuthError, config::KubeconfigError};
 use tower::BoxError;
 
 /// An error building a client. The wrapped kube errors may contain secrets.
@@ -19,6 +19,12 @@ pub enum Error {
 
 impl From<kube::Error> for Error {
     fn from(error: kube::Error) -> Self {
+        Self::Credentials(error.into())
+    }
+}
+
+impl From<AuthError> for Error {
+    fn from(error: AuthError) -> Self {
         Self::Credentials(error.into())
     }
 }

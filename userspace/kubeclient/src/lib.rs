@@ -46,8 +46,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     let proxy = select_proxy(&config, is_in_pod, warn)?;
     let proxy_hint = proxy_hint(&config, proxy.as_ref(), is_in_pod);
 
-    let plugin = CredentialPlugin::start(&mut config.auth_info, warn);
-    let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
+    let plugin = Arc::new(CredentialPlugin::start(&mut config.auth_info, warn)?);
 
     let is_tls = |url: &http::Uri| url.scheme_str() == Some("https");
     let needs_tls =

@@ -6,28 +6,26 @@ use kube::config::Kubeconfig;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-use crate::{error::Error, warning::Warn};
+use crate::error::Error;
 
 /// Parses `text` as a kubeconfig, resolving relative paths against the directory containing `path`.
 ///
 /// # Errors
-/// If the text is not YAML, or has a value of the wrong type.
-pub fn parse(text: &str, path: &Path, warn: Warn) -> Result<Kubeconfig, Error> {
+/// If the text is not YAML, has a value of the wrong type, or has two entries of one name.
+pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, Error> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
         serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
     // Try the strict parser first, since only its errors include line numbers.
     let strict = Kubeconfig::from_yaml(text);
     let mut kubeconfig = strict.or_else(|error| parse_leniently(&documents).ok_or(error))?;
-    for document in &documents {
-        warn_about_incompatibilities(document, warn);
-    }
+    documents.iter().try_for_each(validate)?;
     resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
     Ok(kubeconfig)
 }
 
-/// Warns about constructs that kube accepts but kubectl rejects.
-fn warn_about_incompatibilities(document: &Value, warn: Warn) {
+/// Refuses what kubectl refuses anywhere in a file, although kube accepts it.
+fn validate(document: &Value) -> Result<(), Error> {
     let entries = |list| {
         document
             .get(list)
@@ -38,35 +36,23 @@ fn warn_about_incompatibilities(document: &Value, warn: Warn) {
     let mut skip_verify_values =
         entries("clusters").filter_map(|named| named.pointer("/cluster/insecure-skip-tls-verify"));
     if skip_verify_values.any(Value::is_string) {
-        warn(
-            "the kubeconfig has insecure-skip-tls-verify in quotes, but it is read as a boolean: \
-             remove the quotes",
-        );
+        return Err(Error::Setting(
+            "insecure-skip-tls-verify is a text: write true or false, without quotes",
+        ));
     }
-    for (list, warning) in [
-        (
-            "clusters",
-            "the kubeconfig has two clusters with the same name, so only the first is used: \
-             remove one of them",
-        ),
-        (
-            "contexts",
-            "the kubeconfig has two contexts with the same name, so only the first is used: \
-             remove one of them",
-        ),
-        (
-            "users",
-            "the kubeconfig has two users with the same name, so only the first is used: \
-             remove one of them",
-        ),
+    for (list, error) in [
+        ("clusters", "two clusters have the same name: remove one"),
+        ("contexts", "two contexts have the same name: remove one"),
+        ("users", "two users have the same name: remove one"),
     ] {
         let mut seen = BTreeSet::new();
         let mut names = entries(list).filter_map(|named| named.get("name")?.as_str());
         let has_duplicate = names.any(|name| !seen.insert(name));
         if has_duplicate {
-            warn(warning);
+            return Err(Error::Setting(error));
         }
     }
+    Ok(())
 }
 
 /// Parses with kubectl's more lenient rules: `null` and missing fields are treated as empty, and

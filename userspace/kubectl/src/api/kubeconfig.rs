@@ -93,7 +93,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
             )));
         }
         let text = text::decode(&bytes).map_err(io::Error::other)?;
-        neighsteer_kubeclient::parse::parse(&text, path, warn_once)
+        neighsteer_kubeclient::parse::parse(&text, path)
             .map_err(|error| io::Error::other(describe(&error)))
     };
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
@@ -143,9 +143,7 @@ fn config(access: &ClusterAccess) -> Result<Config, ClientError> {
         .into_iter()
         .find(|item| item.name == user_name);
     if user.is_none() && access.user.is_some() {
-        warn_once(
-            "the kubeconfig has no user matching --user, so none of its credentials are used",
-        );
+        return Err(ClientError::Setting("it has no user of the name in --user"));
     }
     let mut cluster = cluster.and_then(|item| item.cluster).unwrap_or_default();
     let mut user = user.and_then(|item| item.auth_info).unwrap_or_default();
@@ -192,7 +190,7 @@ fn apply_flags(access: &ClusterAccess, cluster: &mut Cluster, user: &mut AuthInf
     if let Some(token) = &access.token {
         user.token = Some(token.as_str().into());
         user.token_file = None;
-        // Otherwise kube would prefer the kubeconfig's username and password over `--token`.
+        // These would conflict with `--token`.
         user.username = None;
         user.password = None;
     }

@@ -31,7 +31,7 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
     // kube's own loader would block on a FIFO, or read from a device forever.
     let text = plain_file::read_text(path, MAX_KUBECONFIG_BYTES)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
-    let kubeconfig = neighsteer_kubeclient::parse::parse(&text, path, warn_once);
+    let kubeconfig = neighsteer_kubeclient::parse::parse(&text, path);
     let config = kubeconfig.and_then(|mut kubeconfig| {
         kubeconfig.current_context = context.map(str::to_owned).or(kubeconfig.current_context);
         neighsteer_kubeclient::config::config(kubeconfig, warn_once)
