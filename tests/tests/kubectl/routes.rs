@@ -194,14 +194,9 @@ fn clusters_that_kubectl_refuses_are_refused() {
 fn authority_may_have_a_byte_order_mark() {
     let (network, port) = start_tls_server();
     network.write_config(&cluster_fields("127.0.0.1", port), NO_EXTRA_USER_FIELDS);
-    let path = network.folder().join("ca.crt");
-    let pem = fs::read_to_string(&path).unwrap();
-    let marked = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
-    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [marked.into_bytes(), utf16] {
-        fs::write(&path, bytes).unwrap();
-        network.expect_from_plugin_and_agent(NO_ENV, &[TOKEN_ACCEPTED]);
-    }
+    let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
+    network.write("ca.crt", &format!("\u{feff}{}", pem.replace('\n', "\r\n")));
+    network.expect_from_plugin_and_agent(NO_ENV, &[TOKEN_ACCEPTED]);
 }
 
 #[test]

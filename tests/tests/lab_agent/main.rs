@@ -12,8 +12,12 @@ mod host_port;
 mod layouts;
 mod lifecycle;
 mod mirroring;
+#[path = "../kubectl/network.rs"]
+#[expect(dead_code, reason = "the plugin's tests use more of it")]
+mod network;
 mod observing;
 mod openshift;
+mod pod_proxy;
 mod probes;
 mod replaced;
 mod rig;

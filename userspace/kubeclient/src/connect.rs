@@ -4,7 +4,7 @@
 use std::{
     future::{Ready, ready},
     io,
-    pin::{Pin, pin},
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -25,7 +25,6 @@ use tower::Service as _;
 use crate::{
     proxy::{Login, Proxy},
     tls::{Tls, TlsRefusal},
-    warning::Warn,
 };
 
 /// How long a connection is idle before its first TCP keepalive.
@@ -34,11 +33,6 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered TCP keepalives after which a connection is dropped.
 const KEEPALIVE_RETRIES: u32 = 3;
-/// How long a pod waits for the proxy before it also tries a direct connection.
-const PROXY_HEAD_START: Duration = Duration::from_secs(2);
-
-pub(crate) const PROXY_BYPASSED_WARNING: &str = "cannot reach the API server through the proxy in \
-    HTTPS_PROXY, so this pod is connecting directly: add the API server to NO_PROXY";
 
 trait Io: Read + Write + Send + Unpin {}
 
@@ -50,12 +44,9 @@ pub(crate) struct Connector {
     /// The TLS settings; `None` if neither the server nor the proxy has TLS.
     pub(crate) tls: Option<Tls>,
     pub(crate) timeout: Option<Duration>,
-    /// Whether the client uses a pod's service account.
-    pub(crate) is_in_pod: bool,
     /// A hint appended to connection errors that explains how to enable or bypass the proxy. Empty
     /// if the environment does not configure one.
     pub(crate) proxy_hint: &'static str,
-    pub(crate) warn: Warn,
 }
 
 /// An open connection, which may be tunnelled, encrypted or both.
@@ -80,41 +71,11 @@ impl Connector {
     pub(crate) fn connect(self: Arc<Self>, server: Uri) -> ConnectFuture {
         Box::pin(async move {
             let limit = self.timeout.unwrap_or(Duration::MAX);
-            timeout(limit, self.connect_by_any_route(server)).await?
+            match &self.proxy {
+                Some(proxy) => timeout(limit, self.connect_via_proxy(proxy, &server)).await?,
+                None => timeout(limit, self.connect_directly(&server)).await?,
+            }
         })
-    }
-
-    async fn connect_by_any_route(&self, server: Uri) -> io::Result<Stream> {
-        let mut via_proxy = match &self.proxy {
-            None => return self.connect_directly(&server).await,
-            Some(proxy) => Box::pin(self.connect_via_proxy(proxy, &server)),
-        };
-        if !self.is_in_pod {
-            return via_proxy.await;
-        }
-        // Inside a pod, release 0.1.0 ignored HTTPS_PROXY while 0.2.0 honoured it. Clusters rely on
-        // both behaviours, so try both routes.
-        let mut direct = pin!(async {
-            self.connect_directly(&server)
-                .await
-                .inspect(|_| (self.warn)(PROXY_BYPASSED_WARNING))
-        });
-        let proxy_result = match timeout(PROXY_HEAD_START, &mut via_proxy).await {
-            Ok(result) => result,
-            // The proxy is slow, so race it against a direct connection.
-            Err(_) => tokio::select! {
-                result = &mut via_proxy => result,
-                result = &mut direct => return match result {
-                    Ok(stream) => Ok(stream),
-                    Err(_) => via_proxy.await,
-                },
-            },
-        };
-        match proxy_result {
-            Ok(stream) => Ok(stream),
-            // If both routes fail, report the proxy's error.
-            Err(proxy_error) => direct.await.or(Err(proxy_error)),
-        }
     }
 
     async fn connect_directly(&self, server: &Uri) -> io::Result<Stream> {

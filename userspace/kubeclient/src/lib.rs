@@ -27,7 +27,7 @@ use kube::{
 use tower::{BoxError, ServiceBuilder};
 
 use self::{
-    connect::{Connector, PROXY_BYPASSED_WARNING},
+    connect::Connector,
     credential_plugin::CredentialPlugin,
     error::Error,
     proxy::Proxy,
@@ -41,10 +41,11 @@ use self::{
 /// # Errors
 /// If the proxy, the certificates or the credentials cannot be used.
 pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
-    // kube sets this file only for a pod's service account.
-    let is_in_pod = config.root_cert_file.is_some();
-    let proxy = select_proxy(&config, is_in_pod, warn)?;
-    let proxy_hint = proxy_hint(&config, proxy.as_ref(), is_in_pod);
+    let proxy = match &config.proxy_url {
+        Some(url) => Some(Proxy::new(url)?),
+        None => Proxy::from_environment(&config.cluster_url, env_var)?,
+    };
+    let proxy_hint = proxy_hint(&config, proxy.as_ref());
 
     let plugin = Arc::new(CredentialPlugin::start(&mut config.auth_info, warn)?);
 
@@ -68,9 +69,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         proxy,
         tls,
         timeout: config.connect_timeout,
-        is_in_pod,
         proxy_hint,
-        warn,
     });
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);
@@ -95,23 +94,10 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     Ok(Client::new(service, config.default_namespace))
 }
 
-/// Returns the proxy from the kubeconfig, falling back to the environment. In a pod, an unsupported
-/// proxy in the environment is skipped with a warning.
-fn select_proxy(config: &Config, is_in_pod: bool, warn: Warn) -> Result<Option<Proxy>, Error> {
-    if let Some(url) = &config.proxy_url {
-        return Proxy::new(url).map(Some);
-    }
-    match Proxy::from_environment(&config.cluster_url, env_var) {
-        Err(_) if is_in_pod => {
-            warn(PROXY_BYPASSED_WARNING);
-            Ok(None)
-        }
-        result => result,
-    }
-}
-
 /// Returns the advice about proxies to append to connection errors, which may be empty.
-fn proxy_hint(config: &Config, proxy: Option<&Proxy>, is_in_pod: bool) -> &'static str {
+fn proxy_hint(config: &Config, proxy: Option<&Proxy>) -> &'static str {
+    // kube sets this file only for a pod's service account.
+    let is_in_pod = config.root_cert_file.is_some();
     let has_https_proxy = env_var("HTTPS_PROXY").or(env_var("https_proxy")).is_some();
     let is_from_environment = proxy.is_some() && config.proxy_url.is_none();
     if is_from_environment {
