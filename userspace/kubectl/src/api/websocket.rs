@@ -6,7 +6,10 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::{
     WebSocketStream,
-    tungstenite::protocol::{Role, WebSocketConfig},
+    tungstenite::{
+        handshake::client::generate_key,
+        protocol::{Role, WebSocketConfig},
+    },
 };
 
 use super::{Api, Error};
@@ -20,11 +23,7 @@ impl Api {
         target: &str,
         protocols: &str,
     ) -> Result<WebSocketStream<TokioIo<Upgraded>>, Error> {
-        // The key must be 16 bytes in base64: 21 arbitrary digits, a final digit and the padding.
-        let key = (0..21)
-            .map(|_| fastrand::alphanumeric())
-            .collect::<String>()
-            + "A==";
+        let key = generate_key();
         let headers = [
             ("connection", "Upgrade"),
             ("upgrade", "websocket"),

@@ -2,7 +2,10 @@
 
 use std::{ops::RangeInclusive, str::FromStr, time::Duration};
 
-use clap::{Arg, ArgAction, builder::TypedValueParser};
+use clap::{
+    Arg, ArgAction, Command,
+    builder::{BoolishValueParser, TypedValueParser},
+};
 use jiff::SignedDuration;
 
 /// Adds `switch()` to clap's `Arg`, for use in `#[arg(…)]`.
@@ -23,12 +26,11 @@ impl Switch for Arg {
     }
 }
 
+/// Ignores the CR that ends a variable from a file with Windows line endings.
 fn parse_bool(text: &str) -> Result<bool, &'static str> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
-        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
-        _ => Err("expected true or false"),
-    }
+    BoolishValueParser::new()
+        .parse_ref(&Command::default(), None, text.trim().as_ref())
+        .or(Err("expected true or false"))
 }
 
 /// Parses one item of a list, which may have spaces around its commas.
