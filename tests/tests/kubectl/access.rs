@@ -8,7 +8,7 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, healthy_old_agent_reply, node,
+    cluster, healthy_agent_reply, node,
     plugin::{Plugin, PluginOutput, binary},
 };
 
@@ -49,7 +49,7 @@ fn parse_permissions(text: &str) -> Vec<Permission> {
 
 /// Sets up the plugin with a 100-node cluster. `None` grants every permission.
 fn plugin_with_permissions(permissions: Option<Vec<Permission>>) -> Plugin {
-    let mut cluster = cluster(100, |_, args| healthy_old_agent_reply(args));
+    let mut cluster = cluster(100, |_, args| healthy_agent_reply(args));
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.permissions = permissions;

@@ -9,7 +9,7 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::{cluster, error_reply, healthy_old_agent_reply, plugin::Plugin, recorded};
+use crate::{cluster, error_reply, plugin::Plugin};
 
 /// Builds a single-entry archive whose header declares `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
@@ -45,7 +45,7 @@ fn only_complete_and_safe_archives_are_saved() {
     let mut cluster = cluster(14, |number, args| {
         let valid_archive = archive_with_file("node/status.json");
         let bytes = match number {
-            1 => return healthy_old_agent_reply(args),
+            1 => return error_reply("unrecognized subcommand 'bundle'"),
             2 => archive_with_file("node/../../evil"),
             3 => archive_with_file("/etc/evil"),
             4 => archive("node/link", EntryType::Symlink, 0, b""),
@@ -70,8 +70,8 @@ fn only_complete_and_safe_archives_are_saved() {
     plugin.run("bundle case --request-timeout 5m").expect(
         EXIT_FAULT,
         &[
-            "saved 2 nodes in case",
-            "node-001: the agent is too old for `bundle`",
+            "saved 1 node in case",
+            "node-001: the agent is too old",
             "node-002: the archive was rejected: its path node/../../evil escapes its folder",
             "node-003: the archive was rejected: its path /etc/evil escapes",
             "node-004: the archive was rejected: its entry node/link is neither a file nor a folder",
@@ -89,10 +89,7 @@ fn only_complete_and_safe_archives_are_saved() {
     );
     let output_dir = plugin.folder.path().join("case");
     assert_eq!(file_names(plugin.folder.path()), ["case"]);
-    assert_eq!(
-        file_names(&output_dir),
-        ["index.json", "node-000.tar.gz", "node-001.answers"]
-    );
+    assert_eq!(file_names(&output_dir), ["index.json", "node-000.tar.gz"]);
     assert_eq!(
         output_dir.metadata().unwrap().permissions().mode() & 0o777,
         0o700
@@ -104,7 +101,6 @@ fn only_complete_and_safe_archives_are_saved() {
         read("node-000.tar.gz"),
         archive_with_file("node/status.json")
     );
-    assert_eq!(json("node-001.answers/audit.json"), recorded("audit"));
     assert_eq!(
         json("index.json")["unanswered"]["node-011"],
         "no database answers"

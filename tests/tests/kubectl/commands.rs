@@ -4,33 +4,34 @@
 //! arguments. `recorded` loads the saved output of a real agent. Expected table rows are written
 //! with runs of spaces collapsed.
 
-use neighsteer_tests::apiserver::{Exec, NODES};
+use neighsteer_tests::apiserver::NODES;
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    FIRST_MAC, SECOND_MAC, cluster, error_reply, healthy_old_agent_reply, incident, json_reply,
-    node, now_ms, plugin::Plugin, recorded,
+    FIRST_MAC, SECOND_MAC, cluster, error_reply, healthy_agent_reply, incident, json_reply, node,
+    now_ms, plugin::Plugin, recorded, unjudged,
 };
 
 #[test]
 fn status_lists_nodes_and_groups_shared_problems() {
-    let mut cluster = cluster(5, |number, args| {
-        let mut status = recorded(if number == 0 {
+    let mut cluster = cluster(5, |number, _| {
+        let mut status = unjudged(if number == 0 {
             "status"
         } else {
             "status-steered"
         });
-        // Without an output flag, the agent prints text.
-        if args == ["status"] {
-            let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
-                            problem: no reply; pods lose packets; to do: find the host\n";
-            return Exec::Exits(text.into(), String::new(), EXIT_FAULT);
-        }
+        status["ovn_version"] = Value::Null;
         match number {
             1 => status["ovn_version"] = json!("26.03.1"),
             2 => status["paused"] = json!(true),
-            3.. => status["incidents"] = json!([incident("no-answer", "172.18.0.1", "no reply")]),
+            3.. => {
+                status["incidents"] = json!([incident("no-answer", "172.18.0.1", "no reply")]);
+                status["problems"] = json!([
+                    {"found": "database OVN_Southbound is disconnected", "advice": null},
+                    {"found": "no reply", "advice": "find the host", "is_incident": true},
+                ]);
+            }
             _ => {}
         }
         let exit_code = if number >= 3 { EXIT_FAULT } else { EXIT_OK };
@@ -42,9 +43,9 @@ fn status_lists_nodes_and_groups_shared_problems() {
         EXIT_FAULT,
         &[
             "NOT OK: database OVN_Southbound is disconnected (on node-003; NOT OK on 2 of 5 nodes)\n\
-         NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-003 0.1.0 - 11 steering 1 1\n",
-            "node-000 0.1.0 - 11 observing 0 0\n\
-         node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\n",
+         NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-003 0.8.0 - 11 steering 1 1\n",
+            "node-000 0.8.0 - 11 observing 0 0\n\
+         node-001 0.8.0 26.03.1 11 steering 0 0\nnode-002 0.8.0 - 11 paused 0 0\n",
             "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
             "nodes without an agent:\n windows-1",
         ],
@@ -144,14 +145,15 @@ fn why_distinguishes_node_faults_from_segment_faults() {
                 let failed_check = recorded("why-wrong");
                 json_reply(&failed_check, EXIT_FAULT)
             }
-            // Simulate an old agent that cannot send a probe because it lacks NET_RAW.
+            // This agent cannot send a probe, because it lacks NET_RAW.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
+                why["steps"][1]["outcome"] = json!("unknown");
                 why["steps"][1]["found"] =
                     json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
                 json_reply(&why, EXIT_OK)
             }
-            _ => healthy_old_agent_reply(args),
+            _ => healthy_agent_reply(args),
         }
     });
 
@@ -187,7 +189,7 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         (
             "web 172.18.0.4",
             EXIT_OK,
-            "from the pod shop/web on node-007 to 172.18.0.4\nok route",
+            "from the pod shop/web on node-007, network default, to 172.18.0.4\nok route",
         ),
         (
             "web 172.18.0.2",
@@ -235,7 +237,7 @@ fn audit_prints_verdict_for_unsteered_bridge() {
                 json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
             json_reply(&json!([audit]), EXIT_OK)
         }
-        _ => healthy_old_agent_reply(args),
+        _ => healthy_agent_reply(args),
     }));
     plugin
         .run("audit")
@@ -244,23 +246,21 @@ fn audit_prints_verdict_for_unsteered_bridge() {
 
 #[test]
 fn check_reports_resubmit_usage_and_steering_blockers() {
-    // 60 routers at 58 resubmits each, which leaves room for 10 more.
-    let near_limit = 60 * 58;
-    let over_limit = 4_096 + 1;
-    let audit_reply = |resubmits: u32, routers: u32| {
-        let frame =
-            json!({"lookups": resubmits, "routers": routers, "over_limit": resubmits > 4_096});
+    let audit_reply = |limit: &str, resubmits: u32, answer: &str, room: Option<u32>| {
+        let frame = json!({"lookups": resubmits, "routers": 60, "over_limit": limit == "over"});
+        let need = json!({"answer": answer, "room": room});
+        let verdict = json!({"limit": limit, "description": "", "need": need});
         json_reply(
-            &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
+            &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame], "verdict": verdict}]),
             EXIT_FAULT,
         )
     };
     let plugin = Plugin::new(cluster(6, move |number, args| match (number, args[0]) {
-        (1, "audit") => audit_reply(near_limit, 60),
-        (2, "audit") => audit_reply(over_limit, 70),
+        (1, "audit") => audit_reply("near", 3_480, "soon", Some(10)),
+        (2, "audit") => audit_reply("over", 4_097, "yes", Some(0)),
         (3, "audit") => json_reply(&recorded("audit-steered"), EXIT_OK),
-        (4, "audit") => audit_reply(0, 0),
-        (4, "agent") if args[1] == "--dry-run" => {
+        (4, "audit") => audit_reply("unknown", 0, "unknown", None),
+        (4, "agent") => {
             let mut run = recorded("dry-run");
             run["bridges"][0]["standing_down"] = json!(true);
             json_reply(&run, EXIT_OK)
@@ -270,17 +270,17 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
             json_reply(&json!([check]), EXIT_FAULT)
         }
         (5, _) => error_reply("no database"),
-        _ => healthy_old_agent_reply(args),
+        _ => healthy_agent_reply(args),
     }));
     plugin.run("check").expect(
         EXIT_FAULT,
         &[
             // Columns: NODE BRIDGE NETWORKS STEP AT-ONCE RESUBMITS ROOM ERRORS WARNINGS FLOWS ROWS
-            "node-000 br-ex 11 - - 639 59 0 0 26 0",
+            "node-000 br-ex 11 heal 2 639 14 0 0 63 0",
             "node-001 br-ex 11 steer-soon - 3480 10 0 0",
             "node-002 br-ex 11 steer - >4096 0 0 0",
-            "node-003 br-ex 11 steered - 59 - 0 0",
-            "node-004 br-ex 11 - - 0 - 0 1",
+            "node-003 br-ex 11 steered - 61 - 0 0",
+            "node-004 br-ex 11 unknown - 0 - 0 1",
             "node-005 - - - - - - 3 0 - -",
             "1 of 6 nodes is over the limit of 4,096 resubmits, and 1 is near it",
             "node-005: doctor: ovn-northd: it is down; to do: start it",
@@ -290,7 +290,7 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
     );
     plugin
         .run("check --node node-000,node-003")
-        .expect(EXIT_OK, &["0 of 2 nodes are over", "2 cannot be assessed"]);
+        .expect(EXIT_OK, &["0 of 2 nodes are over"]);
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn check_shows_audit_verdict_and_headroom() {
         let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
         match args[0] {
             "audit" => json_reply(&json!([audit]), EXIT_FAULT),
-            _ => healthy_old_agent_reply(args),
+            _ => healthy_agent_reply(args),
         }
     }));
     let lines = [
@@ -313,4 +313,38 @@ fn check_shows_audit_verdict_and_headroom() {
         "1 of 2 nodes needs steering, and 0 will need it soon\n",
     ];
     plugin.run("check").expect(EXIT_OK, &lines);
+}
+
+#[test]
+fn too_old_agent_gets_one_error() {
+    let mut cluster = cluster(2, |number, args| match (number, args[0]) {
+        (0, "status") => {
+            let mut status = unjudged("status");
+            status["version"] = json!("0.3.0");
+            json_reply(&status, EXIT_OK)
+        }
+        (0, "audit") => {
+            let audit = json!({"bridge": "br-ex", "steered": false, "lookups": []});
+            json_reply(&json!([audit]), EXIT_OK)
+        }
+        (0, "why") => {
+            let why = json!({"router": "GR_a", "address": "172.18.0.1", "steps": []});
+            json_reply(&why, EXIT_OK)
+        }
+        _ => healthy_agent_reply(args),
+    });
+    let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
+    cluster.add("/api/v1/namespaces/shop/pods", pod);
+    let plugin = Plugin::new(cluster);
+    let error = "node-000: the agent is too old: upgrade it to 0.4.0 or later";
+    for (command, code) in [
+        ("status", EXIT_FAULT),
+        ("check", EXIT_FAULT),
+        ("audit", EXIT_FAULT),
+        ("why shop/web 172.18.0.1", EXIT_ERROR),
+    ] {
+        let output = plugin.run(command).expect(code, &[error]);
+        let text = output.stdout + &output.stderr;
+        assert_eq!(text.matches("node-000:").count(), 1, "{text}");
+    }
 }

@@ -14,7 +14,7 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, error_reply, healthy_old_agent_reply, incident, incidents_reply, json_reply, node,
+    cluster, error_reply, healthy_agent_reply, incident, incidents_reply, json_reply, node,
     plugin::{Plugin, binary},
 };
 
@@ -118,7 +118,7 @@ fn healthy_cluster_reports_no_problems() {
         (3, "incidents" | "neighbors" | "audit") => {
             error_reply("the host of a DPU has no database")
         }
-        _ => healthy_old_agent_reply(args),
+        _ => healthy_agent_reply(args),
     });
     cluster.add_agent(&node(3), |pod| {
         pod["metadata"]["labels"]["mode"] = json!("dpu-host")
@@ -165,7 +165,7 @@ fn control_characters_from_nodes_are_escaped() {
         _ if args[0] == "incidents" => {
             incidents_reply([incident(CONTROL_TEXT, CONTROL_TEXT, CONTROL_TEXT)])
         }
-        _ => match healthy_old_agent_reply(args) {
+        _ => match healthy_agent_reply(args) {
             Exec::Exits(stdout, _, code @ (EXIT_OK | EXIT_FAULT)) => {
                 let mut answer = serde_json::from_slice(&stdout).unwrap();
                 append_control_text(&mut answer);

@@ -1,6 +1,6 @@
 //! Tests `kubectl neighsteer` against a mock API server.
 //!
-//! The mock agents replay output recorded from release a98ed01 in a lab with ten UDNs, modified as
+//! The mock agents replay output recorded from release 0.8.0 in a lab with ten UDNs, modified as
 //! needed by each test. See `lab_diagnosis` for tests against a real agent.
 
 mod access;
@@ -30,13 +30,21 @@ use serde_json::{Value, json};
 const FIRST_MAC: &str = "52:54:00:00:00:0a";
 const SECOND_MAC: &str = "52:54:00:00:00:0b";
 
-/// Loads the JSON output recorded from release a98ed01 under this name.
+/// Loads the JSON output recorded under this name.
 fn recorded(name: &str) -> Value {
     let file = format!(
-        "{}/tests/kubectl/a98ed01/{name}.json",
+        "{}/tests/kubectl/answers/{name}.json",
         env!("CARGO_MANIFEST_DIR")
     );
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
+}
+
+/// Loads a status without the agent's own judgement, so that the plugin judges the fields that a
+/// test changes. Agents up to 0.6.0 answer like this.
+fn unjudged(name: &str) -> Value {
+    let mut status = recorded(name);
+    status.as_object_mut().unwrap().remove("health");
+    status
 }
 
 fn json_reply(answer: &Value, code: i32) -> Exec {
@@ -51,14 +59,16 @@ fn error_reply(error: &str) -> Exec {
     )
 }
 
-/// Responds to a command like a healthy agent from release a98ed01 in observe mode.
-fn healthy_old_agent_reply(args: &[&str]) -> Exec {
+/// Responds to a command like a healthy agent in observe mode.
+fn healthy_agent_reply(args: &[&str]) -> Exec {
     match args[0] {
-        "status" | "doctor" | "neighbors" | "why" => json_reply(&recorded(args[0]), EXIT_OK),
-        "audit" => json_reply(&recorded("audit"), EXIT_FAULT),
-        "agent" if args.contains(&"--dry-run") => json_reply(&recorded("dry-run"), EXIT_OK),
-        "agent" => {
-            error_reply("unexpected value 'counts' for '--dry-run' found; no more were expected")
+        "status" | "doctor" | "neighbors" | "why" | "audit" => {
+            json_reply(&recorded(args[0]), EXIT_OK)
+        }
+        "agent" => json_reply(&recorded("dry-run"), EXIT_OK),
+        "bundle" => {
+            let archive = include_bytes!("../bundles/0.7.0-healthy.tar.gz");
+            Exec::Exits(archive.to_vec(), String::new(), EXIT_OK)
         }
         "incidents" => incidents_reply([]),
         other => error_reply(&format!("unrecognized subcommand '{other}'")),
@@ -69,7 +79,6 @@ fn now_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
-/// Builds an incident in the format used by release a98ed01.
 fn incident(cause: &str, subject: &str, description: &str) -> Value {
     json!({
         "cause": cause, "bridge": "br-ex", "subject": subject, "what": description,

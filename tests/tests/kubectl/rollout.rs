@@ -11,8 +11,8 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, error_reply, healthy_old_agent_reply, incident, json_reply, node, now_ms,
-    plugin::Plugin, recorded,
+    cluster, error_reply, healthy_agent_reply, incident, json_reply, node, now_ms, plugin::Plugin,
+    recorded, unjudged,
 };
 
 #[test]
@@ -30,7 +30,8 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
             audits[0]["descriptions"] = json!(["it is not steered"]);
             json_reply(&audits, EXIT_OK)
         }
-        _ => healthy_old_agent_reply(args),
+        (_, "audit") => json_reply(&recorded("audit"), EXIT_FAULT),
+        _ => healthy_agent_reply(args),
     }));
     let lines = [
         "NODE CHECKS ERRORS WARNINGS\nnode-000 1 0 1\nnode-001 1 1 0\n",
@@ -54,7 +55,7 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
 }
 
 #[test]
-fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
+fn bindings_counts_rows_and_keeps_node_verdicts() {
     let plugin = Plugin::new(cluster(2, |number, args| {
         assert_eq!(args, ["bindings", "--output", "json"]);
         // Only node 1 has a wrong row.
@@ -170,44 +171,29 @@ fn closed_incidents_are_merged_and_exit_zero() {
 }
 
 #[test]
-fn status_reads_json_problems_and_flags_failing_old_agents() {
-    let plugin = Plugin::new(cluster(2, |number, args| {
-        let mut status = recorded("status");
-        match (number, args) {
-            // Node 0 lists its problems in JSON, so the plugin must not need its text output.
-            (0, ["status"]) => return error_reply("the plugin should not request text output"),
-            (0, _) => {
-                status["problems"] = json!([
-                    {"found": "a lock is lost", "advice": "wait", "is_incident": false},
-                    {"found": "no reply", "advice": null, "is_incident": true},
-                ]);
-                status["groups"][0]["not_counted"] = json!("it has no uplink");
-                status["shared_lookup"] = json!({
-                    "br-ex": {"state": "unavailable", "reason": "no table"},
-                });
-            }
-            // Node 1 runs an old agent whose text has no `problem:` line for the plugin to parse.
-            (_, ["status"]) => {
-                return Exec::Exits("trouble: a lock\n".into(), String::new(), EXIT_FAULT);
-            }
-            _ => {}
-        }
+fn status_shows_problems_and_caveats() {
+    let plugin = Plugin::new(cluster(1, |_, _| {
+        let mut status = unjudged("status");
+        status["problems"] = json!([
+            {"found": "a lock is lost", "advice": "wait", "is_incident": false},
+            {"found": "no reply", "advice": null, "is_incident": true},
+        ]);
+        status["groups"][0]["not_counted"] = json!("it has no uplink");
+        status["shared_lookup"] = json!({
+            "br-ex": {"state": "unavailable", "reason": "no table"},
+        });
         json_reply(&status, EXIT_FAULT)
     }));
     plugin.run("status").expect(
         EXIT_FAULT,
         &[
             // The row of node 0 ends with its STATE, INCIDENTS and PROBLEMS.
-            "observing 0 1\nnode-001",
+            "observing 0 1\n",
             "node-000: a lock is lost; to do: wait",
             "node-000: frames of br-ex are not counted: it has no uplink",
             "caveats:\n node-000: bridge br-ex: the shared lookup is unavailable: no table;",
         ],
     );
-    let generic_failure = ["node-001: `neighsteer status` fails on this node"];
-    plugin
-        .run("status --node node-001")
-        .expect(EXIT_FAULT, &generic_failure);
 }
 
 #[test]
@@ -227,34 +213,21 @@ fn neighbors_reports_nodes_with_unread_routers() {
 }
 
 #[test]
-fn check_counts_rows_at_scale_for_old_and_new_agents() {
+fn check_counts_rows_at_scale() {
     const FOLLOWERS: usize = 499;
     const OTHER_NODES: usize = 499;
     const ROWS: usize = FOLLOWERS * OTHER_NODES;
     let plugin = Plugin::new(cluster(500, |number, args| {
         if args[0] != "agent" {
-            return healthy_old_agent_reply(args);
+            return healthy_agent_reply(args);
         }
         let mut dry_run = recorded("dry-run");
         // Node 0 exceeds the plugin's usual limit of 1,000 entries in a list.
         let warning_count = if number == 0 { 1_001 } else { 0 };
         dry_run["nodes"] =
             json!({"static_rows": ROWS, "warnings": vec!["example warning"; warning_count]});
-        match (number, args[1]) {
-            // Node 0 runs an old agent, which lists every row instead of a count.
-            (0, "--dry-run") => {
-                // Pad the rows, so that the answer is about 30 MB long.
-                let padding = " ".repeat(80);
-                let row = format!(r#"{{"ip": "172.18.0.9",{padding}"port": "rtoe-GR_blue"}}"#);
-                let rows = format!("[{}]", vec![row; ROWS].join(","));
-                let stdout = dry_run.to_string().replace(&ROWS.to_string(), &rows);
-                Exec::Exits(stdout.into(), String::new(), EXIT_OK)
-            }
-            (1.., "--dry-run=counts") => json_reply(&dry_run, EXIT_OK),
-            _ => error_reply(
-                "unexpected value 'counts' for '--dry-run' found; no more were expected",
-            ),
-        }
+        assert_eq!(args[1], "--dry-run=counts");
+        json_reply(&dry_run, EXIT_OK)
     }));
     let report = plugin.run("check -o json --request-timeout 10m");
     assert_eq!(report.code, Some(EXIT_OK), "{}", report.stderr);
@@ -360,7 +333,7 @@ fn completion_suggests_commands_flags_and_resources() {
 fn status_waits_for_the_agents_and_not_for_the_network() {
     static QUERIES: AtomicUsize = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(2, |number, _| {
-        let mut status = recorded("status");
+        let mut status = unjudged("status");
         status["steering_gate"] = json!(true);
         status["incidents"] = json!([incident("no-answer", "172.18.0.9", "no reply")]);
         status["problems"] = json!([{"found": "no reply", "advice": null, "is_incident": true}]);
@@ -391,9 +364,8 @@ fn status_waits_for_the_agents_and_not_for_the_network() {
 #[test]
 fn status_does_not_pass_a_refused_reload_or_a_node_without_usable_bridge() {
     let plugin = Plugin::new(cluster(2, |number, _| {
-        let mut status = recorded("status");
+        let mut status = unjudged("status");
         status["settled"] = json!(true);
-        status["problems"] = json!([]);
         if number == 0 {
             status["reload_error"] = json!("invalid TOML");
         } else {
@@ -414,8 +386,7 @@ fn status_does_not_pass_a_refused_reload_or_a_node_without_usable_bridge() {
 fn status_waits_until_the_agent_has_loaded_its_file() {
     static QUERIES: AtomicUsize = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(1, |_, _| {
-        let mut status = recorded("status");
-        status["problems"] = json!([]);
+        let mut status = unjudged("status");
         status["settings"] = match QUERIES.fetch_add(1, Ordering::SeqCst) {
             0 | 1 => json!({"state": "changed", "reason": "the file has new settings"}),
             _ => json!({"state": "applied", "reason": null}),
@@ -435,8 +406,7 @@ fn status_waits_until_the_agent_has_loaded_its_file() {
 fn status_waits_until_the_agent_listens_on_its_ports() {
     static QUERIES: AtomicUsize = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(1, |_, _| {
-        let mut status = recorded("status");
-        status["problems"] = json!([]);
+        let mut status = unjudged("status");
         if QUERIES.fetch_add(1, Ordering::SeqCst) < 2 {
             status["listen_errors"] = json!({"0.0.0.0:9478": "Address in use"});
         }
@@ -460,9 +430,8 @@ fn status_begins_with_the_statement_of_the_worst_agent() {
             ("NOT OK", "incident"),
             ("NOT OK", "critical-incident"),
         ][number];
-        let mut status = recorded("status");
+        let mut status = unjudged("status");
         let items = json!([{"kind": kind, "text": format!("a {kind}"), "details": []}]);
-        status["problems"] = json!([]);
         status["health"] = json!({"level": level, "summary": node(number), "items": items});
         json_reply(&status, EXIT_OK)
     }));

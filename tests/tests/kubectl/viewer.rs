@@ -8,7 +8,7 @@ use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::json;
 
 use crate::{
-    access::parse_roles, error_reply, healthy_old_agent_reply, node, plugin::Plugin, recorded,
+    access::parse_roles, error_reply, healthy_agent_reply, node, plugin::Plugin, recorded,
 };
 
 /// Returns the permissions granted by the chart's Role and ClusterRole.
@@ -24,7 +24,7 @@ fn viewer_permissions() -> Vec<Permission> {
     [roles.role, roles.cluster_role].concat()
 }
 
-/// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener
+/// Builds a cluster with a current agent on node-000, a too old one on node-001, and no listener
 /// on node-002. `exec` handles the commands that the plugin runs in an agent pod.
 fn mixed_cluster_plugin(permissions: Option<Vec<Permission>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     let mut cluster = Cluster::new(move |_, args| {
@@ -51,11 +51,9 @@ fn mixed_cluster_plugin(permissions: Option<Vec<Permission>>, exec: fn(&[&str]) 
         let (http_status, body) = match route {
             "/status" => {
                 let mut status = recorded("status");
-                status["problems"] = if is_current_agent {
-                    json!([])
-                } else {
-                    json!(null)
-                };
+                if !is_current_agent {
+                    status["version"] = json!("0.1.0");
+                }
                 (200, status)
             }
             "/incidents" => (200, json!({"open": [], "over": [], "left_out": 0})),
@@ -84,7 +82,7 @@ const READ_ONLY_COMMANDS: [&str; 4] = [
 
 #[test]
 fn viewer_can_query_but_not_exec() {
-    let plugin = mixed_cluster_plugin(Some(viewer_permissions()), healthy_old_agent_reply);
+    let plugin = mixed_cluster_plugin(Some(viewer_permissions()), healthy_agent_reply);
     for command in READ_ONLY_COMMANDS {
         plugin
             .run(&format!("{command} --node node-000"))
@@ -107,10 +105,9 @@ fn viewer_can_query_but_not_exec() {
         .run("why shop/web 172.18.0.1")
         .expect(EXIT_ERROR, &["--passive", "pods/exec"]);
     let unreachable = "node-002: port-forward failed: error forwarding port 9999";
-    plugin.run("status").expect(
-        EXIT_FAULT,
-        &["node-001: its problems are unknown", unreachable],
-    );
+    plugin
+        .run("status")
+        .expect(EXIT_FAULT, &["node-001: the agent is too old", unreachable]);
     plugin
         .run(PASSIVE_WHY)
         .expect(EXIT_OK, &["node-001: the agent is too old"]);
@@ -127,13 +124,13 @@ fn exec_is_only_a_fallback_for_port_forward() {
         assert!(!output.expect(EXIT_OK, &[]).stdout.contains("exec was used"));
     }
     // node-002 has no listener, so the plugin falls back to exec.
-    mixed_cluster_plugin(UNRESTRICTED, healthy_old_agent_reply)
-        .run("status")
+    mixed_cluster_plugin(UNRESTRICTED, healthy_agent_reply)
+        .run("status --node node-000,node-002")
         .expect(EXIT_OK, &["node-002"]);
     // The Role in deploy/krew/rbac.yaml permits that fallback.
     let role = crate::access::shipped_roles().role;
-    mixed_cluster_plugin(Some(role), healthy_old_agent_reply)
-        .run("status")
+    mixed_cluster_plugin(Some(role), healthy_agent_reply)
+        .run("status --node node-000,node-002")
         .expect(EXIT_OK, &["node-002"]);
 }
 
@@ -142,7 +139,7 @@ fn permission_error_suggests_port_forward_over_exec() {
     let mut permissions = viewer_permissions();
     permissions.retain(|permission| permission.resource != "pods/portforward");
     let missing = ["you lack permission to get pods/portforward in the namespace ovn-kubernetes"];
-    mixed_cluster_plugin(Some(permissions), healthy_old_agent_reply)
+    mixed_cluster_plugin(Some(permissions), healthy_agent_reply)
         .run("incidents")
         .expect(EXIT_ERROR, &missing);
 }

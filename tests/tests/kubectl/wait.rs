@@ -7,12 +7,12 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{access::shipped_roles, cluster, healthy_old_agent_reply, node, plugin::Plugin};
+use crate::{access::shipped_roles, cluster, healthy_agent_reply, node, plugin::Plugin};
 
 const WAIT: &str = "status --wait=0";
 
 fn healthy_cluster(nodes: usize) -> Cluster {
-    cluster(nodes, |_, args| healthy_old_agent_reply(args))
+    cluster(nodes, |_, args| healthy_agent_reply(args))
 }
 
 fn add_new_pod(cluster: &mut Cluster, status: &Value) {
@@ -127,7 +127,7 @@ fn daemon_set_must_have_reached_all_nodes() {
 }
 
 #[test]
-fn role_of_0_6_0_gives_a_caveat() {
+fn role_without_daemon_sets_gives_a_caveat() {
     let mut role = shipped_roles().role;
     role.retain(|right| right.resource != "daemonsets");
     let mut cluster = healthy_cluster(1);

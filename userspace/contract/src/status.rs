@@ -33,7 +33,7 @@ pub struct Status {
     /// The open incidents.
     #[serde(default)]
     pub incidents: List<Incident>,
-    /// Problems on the node. Not reported by 0.1.0 and earlier.
+    /// Problems on the node. Bundles of 0.1.0 lack them.
     pub problems: Option<TruncatedList<Problem>>,
     /// Mirror status for each bridge.
     #[serde(default)]
@@ -48,6 +48,17 @@ pub struct Status {
     /// bridge without an uplink.
     #[serde(default)]
     pub skipped: Count,
+}
+
+/// The error for a running agent whose answers the commands cannot use. Its bundles still open.
+pub const TOO_OLD: &str = "the agent is too old: upgrade it to 0.4.0 or later";
+
+/// Whether a running agent of this version gets [`TOO_OLD`].
+#[must_use]
+pub fn is_too_old(version: &str) -> bool {
+    ["0.1.", "0.2.", "0.3."]
+        .iter()
+        .any(|series| version.starts_with(series))
 }
 
 /// The gateway routers that share a bridge.

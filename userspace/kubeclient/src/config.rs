@@ -193,7 +193,9 @@ fn decode_certificates(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let pem = format!("\n{pem}");
     let certificates: Vec<_> = pem
         .match_indices("\n-----BEGIN CERTIFICATE-----")
-        .filter_map(|(start, _)| CertificateDer::pem_slice_iter(pem.as_bytes().get(start..)?).next())
+        .filter_map(|(start, _)| {
+            CertificateDer::pem_slice_iter(pem.as_bytes().get(start..)?).next()
+        })
         .flatten()
         .map(|certificate| certificate.to_vec())
         .collect();

@@ -27,11 +27,7 @@ use kube::{
 use tower::{BoxError, ServiceBuilder};
 
 use self::{
-    connect::Connector,
-    credential_plugin::CredentialPlugin,
-    error::Error,
-    proxy::Proxy,
-    tls::Tls,
+    connect::Connector, credential_plugin::CredentialPlugin, error::Error, proxy::Proxy, tls::Tls,
     warning::Warn,
 };
 

@@ -15,7 +15,6 @@ mod fleet;
 mod line;
 mod merge;
 mod node_health;
-mod older_agents;
 mod output;
 mod text;
 

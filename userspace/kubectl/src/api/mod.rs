@@ -12,6 +12,7 @@ use std::{error::Error as _, time::Duration};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use kube::{Client, client::Body};
+use neighsteer_contract::status::TOO_OLD;
 use neighsteer_kubeclient::{redact::redacted, tls::TlsRefusal};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
@@ -51,6 +52,8 @@ pub(crate) enum Error {
     NotFound(Text),
     #[error("the agent's pod does not specify an HTTP port")]
     NoPort,
+    #[error("{TOO_OLD}")]
+    TooOld,
     #[error("no answer within {0:?}")]
     Timeout(Duration),
     #[error("{0}")]

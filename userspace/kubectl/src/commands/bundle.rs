@@ -24,22 +24,8 @@ use crate::{
     text::Text,
 };
 
-/// Per-node download limit. It applies to the archive, or to the combined output of the fallback
-/// commands.
+/// Per-node download limit.
 const MAX_ARCHIVE_MIB: usize = 64;
-/// Commands whose JSON output is saved instead when an agent doesn't support `bundle`.
-const FALLBACK_COMMANDS: [&[&str]; 10] = [
-    &["status"],
-    &["incidents", "--all"],
-    &["neighbors"],
-    &["events", "--recent"],
-    &["stats"],
-    &["topology"],
-    &["audit"],
-    &["bindings"],
-    &["doctor"],
-    &["config", "show"],
-];
 
 pub(super) async fn run(
     fleet: &Fleet,
@@ -109,13 +95,10 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle
         )
         .await?;
     if exit.code != 0 {
-        drop(file);
-        return match exit.error() {
-            Error::Other(message) if message.starts_with("unrecognized subcommand") => {
-                save_fallback_output(fleet, agent, folder).await
-            }
-            error => Err(error),
-        };
+        return Err(match exit.error() {
+            Error::Other(text) if text.starts_with("unrecognized subcommand") => Error::TooOld,
+            error => error,
+        });
     }
 
     fleet.add_caveats(agent, exit.warnings());
@@ -131,48 +114,5 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle
     Ok(SavedBundle {
         path,
         bytes: file.metadata().map_err(save_error)?.len(),
-        notes: Vec::new(),
     })
-}
-
-/// Saves the output of each of the [`FALLBACK_COMMANDS`] in the directory `<node>.answers`.
-async fn save_fallback_output(
-    fleet: &Fleet,
-    agent: &Agent,
-    folder: &Path,
-) -> Result<SavedBundle, Error> {
-    let note = "the agent is too old for `bundle`: its JSON output was saved instead";
-    let mut saved = SavedBundle {
-        path: format!("{}.answers", agent.node),
-        bytes: 0,
-        notes: vec![Text::new(note)],
-    };
-    let temp_dir = tempfile::tempdir_in(folder).map_err(save_error)?;
-    for arguments in FALLBACK_COMMANDS {
-        let name = arguments.first().unwrap_or(&"");
-        let mut file = NamedTempFile::new_in(&temp_dir).map_err(save_error)?;
-        let arguments = [arguments, &["--output", "json"]].concat();
-        let remaining_mib = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
-        let exit = fleet
-            .api
-            .exec(&agent.container, &arguments, &mut file, remaining_mib)
-            .await;
-        match exit {
-            // Exit code 1 only signals findings, so that output is still saved.
-            Ok(exit) if exit.code > 1 => {
-                saved
-                    .notes
-                    .push(Text::new(format!("{name}: {}", exit.error())));
-            }
-            Ok(_) => {
-                let file = file
-                    .persist(temp_dir.path().join(format!("{name}.json")))
-                    .map_err(save_error)?;
-                saved.bytes += file.metadata().map_err(save_error)?.len();
-            }
-            Err(error) => saved.notes.push(Text::new(format!("{name}: {error}"))),
-        }
-    }
-    fs::rename(temp_dir.keep(), folder.join(&saved.path)).map_err(save_error)?;
-    Ok(saved)
 }

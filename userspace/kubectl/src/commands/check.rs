@@ -1,7 +1,9 @@
 //! Implements `check` for a live cluster by running `doctor`, `audit` and an agent dry run on each
 //! node.
 
-use neighsteer_contract::{audit::Audit, doctor::Check, dry_run::DryRun, lists::List};
+use neighsteer_contract::{
+    audit::Audit, doctor::Check, dry_run::DryRun, lists::List, status::is_too_old,
+};
 
 use crate::{
     api::Error,
@@ -13,13 +15,14 @@ use crate::{
     node_health::StatusAnswer,
 };
 
-/// Flags that enable steering, matching `values-steer.yaml`.
-const STEERING_FLAGS: [&str; 2] = [
+/// A dry run with the flags that enable steering, matching `values-steer.yaml`.
+const DRY_RUN: [&str; 4] = [
+    "agent",
+    "--dry-run=counts",
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
-/// Maximum size of the dry run output, in MiB. Older agents list every row they would write, which
-/// reaches half this limit with 500 dual-stack networks on 500 nodes.
+/// Maximum size of the dry run output, in MiB. It lists every flow.
 const MAX_DRY_RUN_MIB: usize = 256;
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)> {
@@ -41,6 +44,9 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
     let answer = fleet.exec_json::<StatusAnswer>(agent, &["status"]).await;
     let answer = answer.ok().map(|(answer, _exit_code)| answer);
+    if answer.iter().any(|it| is_too_old(&it.status.version)) {
+        return Err(Error::TooOld);
+    }
     let groups = answer.iter().flat_map(|answer| answer.status.groups.iter());
     let networks = groups
         .map(|group| (group.bridge.clone(), group.networks()))
@@ -54,24 +60,10 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
         Ok((audits, _exit_code)) => check.add_audit(&audits, &networks),
         Err(error) => check.add_error(format!("audit: {error}")),
     }
-    match dry_run(fleet, agent).await {
+    let dry_run = fleet.exec_json_streaming::<DryRun>(agent, &DRY_RUN, MAX_DRY_RUN_MIB);
+    match dry_run.await {
         Ok((run, _exit_code)) => check.add_dry_run(&run),
         Err(error) => check.add_error(format!("dry run: {error}")),
     }
     Ok(check)
-}
-
-/// Returns what the agent would do with steering enabled, and the command's exit code.
-async fn dry_run(fleet: &Fleet, agent: &Agent) -> Result<(DryRun, u8), Error> {
-    let run = async |flag: &str| {
-        let arguments = [["agent", flag], STEERING_FLAGS].concat();
-        fleet
-            .exec_json_streaming(agent, &arguments, MAX_DRY_RUN_MIB)
-            .await
-    };
-    match run("--dry-run=counts").await {
-        // Versions up to 0.1.0 don't accept a value for `--dry-run`.
-        Err(Error::Other(message)) if message.contains("--dry-run") => run("--dry-run").await,
-        result => result,
-    }
 }

@@ -16,7 +16,7 @@ use anyhow::bail;
 use neighsteer_contract::{audit::Audit, bindings::Bindings, incidents::Incidents, lists::List};
 
 use crate::{
-    api::Api,
+    api::{Api, Error},
     args::{self, Args, Command},
     clock::now_ms,
     fleet::{Agent, Fleet, agents, port_forward_or_exec},
@@ -152,7 +152,14 @@ async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
 }
 
 async fn audit(fleet: &Fleet, flags: &args::BridgeArgs) -> anyhow::Result<(AuditReport, Coverage)> {
-    let query = async |agent: &Agent| fleet.exec_json(agent, &flags.arguments("audit")).await;
+    let arguments = flags.arguments("audit");
+    let query = async |agent: &Agent| {
+        let (audits, exit_code): (List<Audit>, _) = fleet.exec_json(agent, &arguments).await?;
+        if audits.iter().any(|audit| audit.verdict.is_none()) {
+            return Err(Error::TooOld);
+        }
+        Ok((audits, exit_code))
+    };
     let mut report = AuditReport::default();
     let merge = |agent: &Agent, (List(audits), exit_code): (List<Audit>, u8)| {
         fleet.add_caveats(agent, audits.iter().filter_map(caveats::for_audit));

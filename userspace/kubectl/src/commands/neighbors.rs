@@ -35,7 +35,7 @@ pub(super) async fn run(
         let via_port_forward = async {
             let route = format!("/neighbors?only={text}");
             let mut entries: Vec<Neighbor> = fleet.http_get(agent, &route).await?;
-            // Older agents ignore the query string, so filter here too.
+            // An agent that ignored the query string would add other hosts' addresses.
             entries.retain(|entry| wanted.matches(entry));
             Ok(entries)
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use neighsteer_contract::status::is_too_old;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
         status::{NodeStatus, StatusReport},
     },
     node_health::StatusAnswer,
-    older_agents::problems_in_text,
     text::{Text, short_list},
 };
 
@@ -68,7 +68,7 @@ pub(super) async fn run_as_gate(
     report.judges_only_agents = true;
     match daemon_sets {
         Ok(unfinished) => report.rollout.extend(unfinished),
-        // The roles up to 0.6.0 lack this right.
+        // This right is optional.
         Err(error @ (Error::Forbidden { .. } | Error::NotFound(_))) => {
             let caveat = Text::new(format!("its pod may still await an update: {error}"));
             for node in report.nodes.keys() {
@@ -86,11 +86,12 @@ pub(super) async fn run_as_gate(
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage)> {
     let query = async |agent: &Agent| {
-        let answer = port_forward_or_exec(
-            fetch_via_port_forward(fleet, agent),
-            fetch_via_exec(fleet, agent),
-        )
-        .await?;
+        let via_exec = async { Ok(fleet.exec_json(agent, &["status"]).await?.0) };
+        let answer: StatusAnswer =
+            port_forward_or_exec(fleet.http_get(agent, "/status"), via_exec).await?;
+        if is_too_old(&answer.status.version) {
+            return Err(Error::TooOld);
+        }
         fleet.add_caveats(agent, caveats::for_status(&answer.status));
         let pod = Text::new(&agent.container.pod);
         let image = agent.image.clone();
@@ -105,32 +106,4 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
     report.rollout = fleet.unready_pods();
     report.without_agent = without_agent;
     Ok((report, coverage?))
-}
-
-async fn fetch_via_port_forward(fleet: &Fleet, agent: &Agent) -> Result<StatusAnswer, Error> {
-    let answer: StatusAnswer = fleet.http_get(agent, "/status").await?;
-    if answer.status.problems.is_some() {
-        return Ok(answer);
-    }
-    Ok(fetch_via_exec(fleet, agent).await.unwrap_or(answer))
-}
-
-/// Fetches the status via exec.
-///
-/// Versions up to 0.1.0 don't include problems in their JSON. If such an agent exits with a
-/// non-zero code, this reruns `status` and parses the problems from the text output.
-async fn fetch_via_exec(fleet: &Fleet, agent: &Agent) -> Result<StatusAnswer, Error> {
-    let (mut answer, code): (StatusAnswer, _) = fleet.exec_json(agent, &["status"]).await?;
-    if answer.status.problems.is_none() {
-        let mut text = Vec::new();
-        let mut code = code;
-        if code != 0 {
-            let (stdout, exit) = fleet.exec(agent, &["status"]).await?;
-            text = stdout;
-            code = exit.code;
-        }
-        let text = String::from_utf8_lossy(&text);
-        answer.status.problems = Some(problems_in_text(&answer.status, &text, code));
-    }
-    Ok(answer)
 }

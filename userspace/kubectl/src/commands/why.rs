@@ -21,8 +21,8 @@ const DEFAULT_NETWORK: &str = "default";
 
 /// Resolves the pod argument to `NAMESPACE/NAME` and finds the cluster's agents.
 ///
-/// `-n` selects the pod's namespace. In 0.1.0 it selected the agents' namespace, so invocations
-/// that worked in that version are still interpreted the old way.
+/// `-n` selects the pod's namespace, unless it can only mean that of the agents, as it does for the
+/// other commands.
 pub(super) async fn locate(
     api: &Api,
     selection: &Selection,
@@ -38,8 +38,8 @@ pub(super) async fn locate(
     let flag_namespace = selection.namespace.as_deref();
     let pod_namespace = pod.split_once('/').map(|(namespace, _)| namespace);
 
-    // With a bare pod name, `-n` is ambiguous. Use its old meaning if that finds both the pod and
-    // the agents.
+    // With a bare pod name, `-n` is ambiguous. It is the agents' namespace if that finds both the
+    // pod and the agents.
     if selection.agent_namespace.is_none()
         && pod_namespace.is_none()
         && let Some(flag_namespace) = flag_namespace
@@ -135,7 +135,7 @@ pub(super) async fn run(
         .filter(|name| !name.starts_with('-'))
         .unwrap_or(DEFAULT_NETWORK);
     let query = async |agent: &Agent| match diagnose_path(fleet, agent, network, args).await {
-        // The network may not exist on this node, or an older agent may not recognise the name.
+        // The network may not exist on this node.
         Err(_) if network != DEFAULT_NETWORK => {
             diagnose_path(fleet, agent, DEFAULT_NETWORK, args).await
         }
@@ -175,5 +175,8 @@ async fn diagnose_path(
     } else {
         via_exec.await?
     };
+    if why.network.is_none() && why.verdict.is_none() {
+        return Err(Error::TooOld);
+    }
     Ok(why.into())
 }

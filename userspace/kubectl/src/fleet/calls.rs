@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
 
 use super::{Agent, Fleet};
-use crate::api::{Error, Exit, invalid_response};
+use crate::api::{Error, invalid_response};
 
 /// Maximum size of a JSON response. This is ten times the status size for a node with 500 networks
 /// and 200 incidents.
@@ -14,30 +14,20 @@ const MAX_ANSWER_MIB: usize = 4;
 const JSON_FLAGS: [&str; 2] = ["--output", "json"];
 
 impl Fleet {
-    /// Runs `neighsteer` in the agent's pod and returns stdout regardless of the exit code. Notes
-    /// and warnings from stderr are recorded as caveats.
-    pub(crate) async fn exec(
-        &self,
-        agent: &Agent,
-        arguments: &[&str],
-    ) -> Result<(Vec<u8>, Exit), Error> {
-        let mut stdout = Vec::new();
-        let exit = self
-            .api
-            .exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB)
-            .await?;
-        self.add_caveats(agent, exit.warnings());
-        Ok((stdout, exit))
-    }
-
     /// Runs a command with `--output json` in the agent's pod, and returns the parsed JSON and the
-    /// exit code.
+    /// exit code. Notes and warnings from stderr are recorded as caveats.
     pub(crate) async fn exec_json<T: DeserializeOwned>(
         &self,
         agent: &Agent,
         arguments: &[&str],
     ) -> Result<(T, u8), Error> {
-        let (stdout, exit) = self.exec(agent, &[arguments, &JSON_FLAGS].concat()).await?;
+        let arguments = [arguments, &JSON_FLAGS].concat();
+        let mut stdout = Vec::new();
+        let exit = self
+            .api
+            .exec(&agent.container, &arguments, &mut stdout, MAX_ANSWER_MIB)
+            .await?;
+        self.add_caveats(agent, exit.warnings());
         exit.with_output(serde_json::from_slice(&stdout))
     }
 
@@ -87,10 +77,7 @@ impl Fleet {
             .await;
         match answer {
             Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid_response),
-            Ok((404, _)) => Err(Error::other(
-                "the agent is too old to answer this over HTTP, so you need permission to create \
-                 pods/exec",
-            )),
+            Ok((404, _)) => Err(Error::TooOld),
             Ok((_, body)) => Err(Error::other(String::from_utf8_lossy(&body).trim())),
             Err(refusal @ Error::Forbidden { .. }) => {
                 Err(self.forward_refusal.get_or_init(|| refusal).clone())

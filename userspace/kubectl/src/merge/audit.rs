@@ -33,7 +33,7 @@ struct Bridge {
     /// The findings, truncated. `findings_left_out` is the number omitted.
     findings: Vec<Text>,
     findings_left_out: usize,
-    /// Whether the bridge needs steering. Not reported by 0.3.0 and earlier.
+    /// Whether the bridge needs steering.
     need: Option<Need>,
 }
 
@@ -59,7 +59,6 @@ impl FindingGroup {
 
 impl From<Audit> for Bridge {
     fn from(audit: Audit) -> Self {
-        let names = audit.findings.kept.into_iter().map(|entry| entry.finding);
         Self {
             bridge: audit.bridge,
             steered: audit.steered,
@@ -67,10 +66,7 @@ impl From<Audit> for Bridge {
             resubmits: audit.lookups.iter().map(|frame| frame.lookups).max(),
             findings_left_out: audit.findings.left_out,
             need: audit.verdict.and_then(|verdict| verdict.need),
-            // Older agents don't send descriptions, so fall back to the finding names.
-            findings: audit
-                .descriptions
-                .map_or_else(|| names.collect(), |messages| messages.kept),
+            findings: audit.descriptions.unwrap_or_default().kept,
         }
     }
 }

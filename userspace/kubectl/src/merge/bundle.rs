@@ -9,7 +9,7 @@ use flate2::read::MultiGzDecoder;
 use neighsteer_bundles::limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
 use serde::Serialize;
 
-use super::{Coverage, Report, group_by_message, section};
+use super::{Coverage, Report};
 use crate::text::{Text, count};
 
 /// Maximum size of a GNU long-name entry in bytes, since it is read entirely into memory.
@@ -21,28 +21,20 @@ pub(crate) struct BundleReport {
     pub(crate) nodes: BTreeMap<Text, SavedBundle>,
 }
 
-/// The output saved for one node.
+/// The archive of one node.
 #[derive(Debug, Serialize)]
 pub(crate) struct SavedBundle {
-    /// Path to the archive or fallback output directory, relative to the report's `folder`.
+    /// Path to the archive, relative to the report's `folder`.
     pub(crate) path: String,
     pub(crate) bytes: u64,
-    /// Explanations for anything that could not be saved.
-    pub(crate) notes: Vec<Text>,
 }
 
 impl Report for BundleReport {
-    fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
+    fn lines(&self, _: &Coverage, _: bool) -> Vec<String> {
         let megabytes = self.nodes.values().map(|saved| saved.bytes).sum::<u64>() as f64 / 1e6;
         let nodes = count(self.nodes.len(), "node");
         let folder = &self.folder;
-        let mut lines = vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")];
-        let notes = self
-            .nodes
-            .iter()
-            .flat_map(|(node, saved)| saved.notes.iter().map(move |note| (node, note)));
-        lines.extend(section("notes:", group_by_message(notes, is_wide)));
-        lines
+        vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")]
     }
 
     fn has_findings(&self) -> bool {

@@ -23,9 +23,6 @@ use crate::{
     text::{Text, count},
 };
 
-const MAX_RESUBMITS: u64 = RESUBMIT_LIMIT as u64;
-/// Percentage of the resubmit limit at which a bridge is considered close to it.
-const NEAR_PERCENT: u64 = 80;
 /// Per-node cap, applied separately to errors and warnings.
 const MAX_FINDINGS: usize = 50;
 
@@ -65,83 +62,30 @@ struct Bridge {
     /// Number of networks that can be added before hitting the resubmit limit. `None` if unknown or
     /// if the bridge is steered.
     #[serde(rename = "room")]
-    spare_networks: Option<u64>,
-    /// The overall verdict. Not reported by 0.3.0 and earlier, which don't account for OVN's meter.
+    spare_networks: Option<usize>,
+    /// The overall verdict.
     need: Option<Need>,
 }
 
 impl Bridge {
     fn new(audit: &Audit, networks: Option<usize>) -> Self {
-        let mut bridge = Self::estimated(audit, networks);
-        if let Some(verdict) = &audit.verdict {
-            let resubmits = verdict.resubmits.and_then(|used| used.try_into().ok());
-            bridge.resubmits = bridge.resubmits.max(resubmits);
-            bridge.limit = verdict.limit;
-            bridge.spare_networks = verdict
-                .spare_networks
-                .and_then(|count| count.try_into().ok());
-            bridge.need.clone_from(&verdict.need);
-        }
-        bridge
-    }
-
-    /// Returns whether the bridge needs steering, if the agent reports that.
-    fn steering_verdict(&self) -> Option<Answer> {
-        self.need.as_ref().map(|need| need.answer)
-    }
-
-    /// Returns how many networks can be added before hitting any limit the agent checks.
-    fn overall_headroom(&self) -> Option<u64> {
-        match &self.need {
-            Some(need) => need.spare_networks.and_then(|count| count.try_into().ok()),
-            None => self.spare_networks,
-        }
-    }
-
-    /// Estimates the limit status and headroom for 0.2.0 and earlier, which don't report a verdict.
-    fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
+        let verdict = audit.verdict.as_ref();
         // Each traced frame reports its resubmit count as `lookups`.
-        let frames = &audit.lookups;
-        let resubmits = frames.iter().map(|frame| frame.lookups).max();
-        // On a steered bridge, a frame that reaches only one router costs the same however many
-        // networks there are.
-        let baseline_routers = if audit.steered { 1 } else { 0 };
-        // Assume each new router adds the current average cost. The average includes fixed
-        // overhead, so the estimate is conservative.
-        let headroom_per_frame = frames
-            .iter()
-            .filter(|frame| frame.routers > baseline_routers)
-            .filter_map(|frame| {
-                let used = u64::from(frame.lookups);
-                let routers = u64::from(frame.routers);
-                let spare_resubmits = MAX_RESUBMITS.saturating_sub(used);
-                (spare_resubmits * routers).checked_div(used)
-            });
-        let is_near_limit = u64::from(resubmits.unwrap_or(0)) * 100 >= MAX_RESUBMITS * NEAR_PERCENT;
-        let min_headroom = headroom_per_frame.min();
-        let is_over_limit = frames.iter().any(|frame| frame.over_limit);
-        let limit = if is_over_limit {
-            Limit::Over
-        } else if min_headroom.is_some() {
-            if is_near_limit {
-                Limit::Near
-            } else {
-                Limit::Below
-            }
-        } else if audit.steered && resubmits.is_some() {
-            Limit::Steered
-        } else {
-            Limit::Unknown
-        };
-        let spare_networks = if is_over_limit { Some(0) } else { min_headroom };
+        let traced = audit.lookups.iter().map(|frame| frame.lookups).max();
+        let judged = verdict.and_then(|verdict| verdict.resubmits?.try_into().ok());
         Self {
             bridge: audit.bridge.clone(),
             networks,
-            resubmits,
-            limit,
-            spare_networks,
-            need: None,
+            resubmits: traced.max(judged),
+            limit: verdict.map_or(Limit::Unknown, |verdict| verdict.limit),
+            spare_networks: verdict.and_then(|verdict| verdict.spare_networks),
+            need: verdict.and_then(|verdict| verdict.need.clone()),
         }
+    }
+
+    /// Returns whether the bridge needs steering.
+    fn steering_verdict(&self) -> Option<Answer> {
+        self.need.as_ref().map(|need| need.answer)
     }
 }
 
@@ -160,14 +104,12 @@ impl NodeCheck {
 
     /// Adds the agent's findings, as a bundle has them, and what else `doctor` has found.
     pub(crate) fn add_findings(&mut self, doctor: &[Check], answer: Option<StatusAnswer>) {
-        let is_complete = answer
-            .as_ref()
-            .is_some_and(|it| it.status.problems.is_some());
+        let has_status = answer.is_some();
         let findings = answer.map(StatusAnswer::into_findings).unwrap_or_default();
         let is_repeated = |check: &&Check| {
             // An incident's numbers change, so its text may differ between the two commands.
             let is_from_agent = &*check.check == "agent" && check.verdict == Verdict::Warning;
-            (is_complete && is_from_agent)
+            (has_status && is_from_agent)
                 || findings.iter().any(|finding| {
                     finding.item.is_same_as(&check.found)
                         && (finding.is_error || check.verdict != Verdict::Error)
@@ -233,10 +175,7 @@ impl NodeCheck {
             if bridge.waits_for_manager {
                 warn_for_bridge("the agent would wait for the flows of ovnkube-node");
             }
-            // Release 0.3.0 is the only one that skips neighbours in `auto` mode. That is expected
-            // on a large network, so it needs no warning.
-            let is_auto = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
-            if bridge.neighbours_left_out > 0 && !is_auto {
+            if bridge.neighbours_left_out > 0 {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
                 warn_for_bridge(&format!(
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
@@ -274,13 +213,6 @@ impl NodeCheck {
 
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
         let need = bridge.and_then(|bridge| bridge.need.as_ref());
-        // Versions up to 0.3.0 only check the resubmit limit, so the recommendation uses that.
-        let fallback_recommendation = bridge.and_then(|bridge| match bridge.limit {
-            Limit::Over => Some("steer"),
-            Limit::Near => Some("steer-soon"),
-            Limit::Steered => Some("steered"),
-            Limit::Below | Limit::Unknown => None,
-        });
         let resubmits = bridge.and_then(|bridge| match bridge.limit {
             Limit::Over => Some(RESUBMIT_LIMIT.into()),
             _ => bridge.resubmits?.try_into().ok(),
@@ -290,13 +222,10 @@ impl NodeCheck {
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
-            cell(
-                need.map(verdicts::recommendation_cell)
-                    .or(fallback_recommendation),
-            ),
+            cell(need.map(verdicts::recommendation_cell)),
             cell(need.and_then(|need| need.addresses_at_once)),
             verdicts::resubmits_cell(resubmits),
-            cell(bridge.and_then(Bridge::overall_headroom)),
+            cell(need.and_then(|need| need.spare_networks)),
             self.errors.len().to_string(),
             self.other_warnings().count().to_string(),
             cell(writes.map(|writes| writes.flows)),
@@ -313,19 +242,11 @@ impl CheckReport {
                 check
                     .bridges
                     .iter()
-                    .any(|bridge| bridge.steering_verdict() == answer)
+                    .any(|bridge| bridge.steering_verdict() == Some(answer))
             };
             self.nodes.values().filter(has_answer).count()
         };
-        let needing_steering = count_nodes(Some(Answer::Yes));
-        let soon = count_nodes(Some(Answer::Soon));
-        let unassessed_note = match count_nodes(None) {
-            0 => String::new(),
-            nodes => {
-                format!("; {nodes} cannot be assessed: the agent is too old to check OVN's meter")
-            }
-        };
-        verdicts::summary(needing_steering, soon, total) + &unassessed_note
+        verdicts::summary(count_nodes(Answer::Yes), count_nodes(Answer::Soon), total)
     }
 }
 

@@ -7,15 +7,12 @@ use neighsteer_contract::why::{self as contract, Outcome, Why};
 use serde::Serialize;
 
 use super::{Coverage, Report, group_by_message, section};
-use crate::{
-    older_agents::is_passed_without_probe,
-    text::{Text, count},
-};
+use crate::text::{Text, count};
 
 /// Name of the step that probes the neighbour on the physical network.
 const PROBE_STEP: &str = "wire";
 
-/// A check, normalised for display. The outcome is inferred if the agent is too old to report one.
+/// A check, normalised for display.
 #[derive(Debug, Serialize)]
 struct Step {
     /// The part of the path that was checked, such as `route`, `binding` or `wire`.
@@ -28,33 +25,19 @@ struct Step {
 
 impl From<contract::Step> for Step {
     fn from(step: contract::Step) -> Self {
-        let outcome = step.outcome.unwrap_or_else(|| inferred_outcome(&step));
         Self {
             part: step.part,
-            outcome,
+            outcome: step.outcome.unwrap_or(Outcome::Unknown),
             found: step.found,
             advice: step.advice,
         }
     }
 }
 
-/// Infers the outcome of a check from an older agent, which only reports whether it passed.
-fn inferred_outcome(step: &contract::Step) -> Outcome {
-    // Such an agent may report a pass without having probed, which proves nothing.
-    if is_passed_without_probe(step) {
-        return Outcome::Unknown;
-    }
-    match step.is_right {
-        Some(true) => Outcome::Ok,
-        Some(false) => Outcome::Wrong,
-        None => Outcome::Unknown,
-    }
-}
-
 /// The result of `neighsteer why` on one node. The verdict is the worst outcome among its checks.
 #[derive(Debug, Serialize)]
 pub(crate) struct PathDiagnosis {
-    /// The network that was checked. Not reported by older agents.
+    /// The network that was checked.
     pub(crate) network: Option<Text>,
     router: Text,
     verdict: Outcome,

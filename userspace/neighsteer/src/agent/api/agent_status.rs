@@ -132,8 +132,7 @@ pub(crate) struct AgentStatus {
     /// Faults that are not incidents yet, because ovnkube-node is still starting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) startup_faults: Vec<String>,
-    /// Problems derived from the other fields. The CLI recomputes these because older agents don't
-    /// send them.
+    /// Problems derived from the other fields. The CLI computes them again.
     #[serde(skip_deserializing)]
     pub(crate) problems: Vec<Problem<String>>,
     /// The state of each resolver.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display};
 
 use neighsteer_contract::words::count;
-use neighsteer_ovn::mirroring::mirror::{self, Recipients};
+use neighsteer_ovn::mirroring::mirror;
 use neighsteer_ovsdb::lock_state::LockState;
 
 use crate::agent::{
@@ -189,12 +189,7 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
 /// Returns `true` if the mirror should receive the followers' requests as OpenFlow packet-ins, but
 /// cannot.
 fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
-    match &mirror.mode {
-        Some(mode) => !mode.packet_ins,
-        // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
-        // recognised by its lack of a neighbour limit.
-        None => mirror.recipients == Recipients::All && mirror.neighbour_limit > 0,
-    }
+    mirror.mode.as_ref().is_some_and(|mode| !mode.packet_ins)
 }
 
 fn lock_problem(purpose: &str, lock: LockState) -> Option<Problem> {

@@ -301,8 +301,10 @@ fn unknown_format_is_rejected() {
     let (_, errors) = read_all(b"\x7fELF\x02\x01\x01\0");
     assert_eq!(
         errors,
-        ["the input is neither pcap nor pcapng nor hex text: it starts with the bytes 7f454c46; \
-         unpack it, or save it as UTF-8"]
+        [
+            "the input is neither pcap nor pcapng nor hex text: it starts with the bytes 7f454c46; \
+         unpack it, or save it as UTF-8"
+        ]
     );
 }
 

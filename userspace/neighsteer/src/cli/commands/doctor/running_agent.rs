@@ -3,7 +3,11 @@
 
 use std::{iter::once, path::Path};
 
-use neighsteer_contract::{doctor::Verdict, health::TO_DO};
+use neighsteer_contract::{
+    doctor::Verdict,
+    health::TO_DO,
+    status::{TOO_OLD, is_too_old},
+};
 use neighsteer_ovn::mirroring::shared_lookup::State;
 
 use super::report::Report;
@@ -40,6 +44,9 @@ pub(super) fn expects_steering(
 pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentSettings) {
     let directory = &settings.state.state_dir;
     let error = match agent {
+        Ok(status) if is_too_old(status.version) => {
+            return report.error("agent", TOO_OLD, "until then, use the agent's own program");
+        }
         Ok(status) => return check_status(report, status, settings),
         Err(error) => error,
     };

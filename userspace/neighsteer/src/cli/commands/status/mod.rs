@@ -8,7 +8,11 @@ mod wait;
 use std::{io, time::Duration};
 
 use clap::ValueEnum as _;
-use neighsteer_contract::{health::Level, status::shared_lookup_warning, words::count};
+use neighsteer_contract::{
+    health::Level,
+    status::{TOO_OLD, is_too_old, shared_lookup_warning},
+    words::count,
+};
 use neighsteer_ovn::{
     mirroring::{
         mirror,
@@ -61,8 +65,8 @@ pub(crate) struct StatusArgs {
 pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let timeout = Duration::from_secs(args.wait.unwrap_or(0));
     let mut status = wait_until_healthy(&args.state.state_dir, timeout).await?;
+    anyhow::ensure!(!is_too_old(status.version), TOO_OLD);
     let problems = problems(&status);
-    // Older agents don't send `problems`, so fill it in here.
     status.set("problems", serde_json::to_value(&problems)?);
     let health = match args.wait {
         Some(seconds) => health_after_wait(&status, seconds),
@@ -381,17 +385,10 @@ mirror br-ex: GR_a has 1 binding for 1 follower; these routers have 2 MAC_Bindin
                 json!({ "settled": true, "mirror": { "br-ex": mirror } }),
             ))
         };
-        // Older agents report no `mode`, so the problem is inferred from their other fields.
-        let mirrors_on_demand = json!({ "recipients": "askers" });
-        assert_eq!(problems_with(mirrors_on_demand), Vec::<String>::new());
-        let without_recipients = json!({ "pinned": 0 });
-        assert_eq!(problems_with(without_recipients), Vec::<String>::new());
-        for mirror in [
-            json!({ "recipients": "all", "most_neighbours": 9 }),
-            json!({ "mode": { "packet_ins": false } }),
-        ] {
-            assert!(problems_with(mirror)[0].contains("packet-ins"));
-        }
+        let connected = json!({ "mode": { "packet_ins": true } });
+        assert_eq!(problems_with(connected), Vec::<String>::new());
+        let disconnected = json!({ "mode": { "packet_ins": false } });
+        assert!(problems_with(disconnected)[0].contains("packet-ins"));
     }
 
     #[test]
