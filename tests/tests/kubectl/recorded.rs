@@ -55,10 +55,9 @@ fn plugin_merges_all_bundles_in_directory() {
             recording_note,
         ],
     );
-    // The last columns are STATE, INCIDENTS and PROBLEMS. The recorded agent is too old to report
-    // its problems.
-    let end_of_first_row = "steering 1 -\nworker-8";
-    run("status").expect(EXIT_FAULT, &[end_of_first_row, "its problems are unknown"]);
+    // The last columns are STATE, INCIDENTS and PROBLEMS.
+    let end_of_first_row = "steering 1 0\nworker-8";
+    run("status").expect(EXIT_FAULT, &[end_of_first_row, "lists no problems"]);
     run("neighbors 172.18.0.9").expect(EXIT_FAULT, &["duplicate: claimed by"]);
     run("audit").expect(EXIT_OK, &["worker-7 br-ex yes", "worker-8 br-ex yes"]);
     run("bindings").expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);

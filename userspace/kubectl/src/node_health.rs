@@ -18,6 +18,8 @@ const ERROR_CAUSES: [&str; 4] = [
     "stale-flows",
 ];
 
+pub(crate) const NOT_CONVERGED: &str = "a bridge has not converged";
+
 /// One of the agent's findings, as `check` counts it.
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -53,9 +55,51 @@ pub(crate) struct StatusAnswer {
     listen_errors: BTreeMap<Text, Text>,
     /// Agents up to 0.6.0 do not send this.
     health: Option<Health>,
+    #[serde(default)]
+    databases: BTreeMap<Text, Database>,
+    #[serde(default)]
+    datapath: Vec<Program>,
+}
+
+#[derive(Deserialize)]
+struct Database {
+    connected: bool,
+}
+
+/// The eBPF program on one interface.
+#[derive(Deserialize)]
+struct Program {
+    interface: Text,
+    error: Option<Text>,
 }
 
 impl StatusAnswer {
+    /// Returns the agent's own problems, without its incidents.
+    pub(crate) fn problems(&self) -> Vec<Item> {
+        let Some(problems) = &self.status.problems else {
+            let texts = self.unlisted_problems();
+            return texts.map(|text| item(Kind::Problem, &text, None)).collect();
+        };
+        let problems = problems.kept.iter().filter(|problem| !problem.is_incident);
+        problems
+            .map(|problem| item(Kind::Problem, &problem.found, problem.advice.as_deref()))
+            .collect()
+    }
+
+    /// Finds the main problems in a bundle of 0.1.0, which has no list of them.
+    fn unlisted_problems(&self) -> impl Iterator<Item = String> {
+        let databases = self.databases.iter().filter(|(_, it)| !it.connected);
+        let databases = databases.map(|(name, _)| format!("database {name} is disconnected"));
+        let programs = self.datapath.iter().filter_map(|program| {
+            let (interface, error) = (&program.interface, program.error.as_ref()?);
+            Some(format!(
+                "the eBPF program is not attached to {interface}: {error}"
+            ))
+        });
+        let bridges = (!self.status.settled).then(|| NOT_CONVERGED.to_owned());
+        databases.chain(programs).chain(bridges)
+    }
+
     /// Why the agent does not do what it was told, although it has no problem.
     pub(crate) fn unapplied_settings(&self) -> Option<Text> {
         let reason = self.settings.as_ref().and_then(|it| it.reason.clone());
@@ -81,10 +125,7 @@ impl StatusAnswer {
         if let Some(health) = self.health {
             return health;
         }
-        let problems = self.status.problems.iter().flat_map(|list| &list.kept);
-        let problems = problems
-            .filter(|problem| !problem.is_incident)
-            .map(|problem| item(Kind::Problem, &problem.found, problem.advice.as_deref()));
+        let problems = self.problems().into_iter();
         let incidents = self.status.incidents.iter().map(|incident| {
             let text = format!("{} ({})", incident.what, incident.cause);
             item(Kind::Incident, &text, Some(&incident.advice))

@@ -1,6 +1,6 @@
 //! Tests that intact bundles open, and that no command gives an all-clear for a damaged one.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
 use flate2::{Crc, read::GzDecoder};
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
@@ -158,6 +158,71 @@ fn bundles_of_releases_open_with_their_findings() {
                 "{name}: {text}"
             );
         }
+    }
+}
+
+#[test]
+fn every_committed_bundle_opens_with_both_programs_and_a_healthy_one_is_healthy() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bundles");
+    let node_cli = neighsteer_tests::lab::binary().unwrap();
+    let shared = ["incidents", "audit", "bindings", "why default 172.18.0.1"];
+    let of_plugin = ["status", "check", "neighbors 172.18.0.1"];
+    let of_plugin = shared.iter().chain(&of_plugin).map(|it| (binary(), it));
+    let of_node = shared.iter().chain(&["topology"]);
+    let commands: Vec<_> = of_plugin
+        .chain(of_node.map(|it| (node_cli.clone(), it)))
+        .collect();
+    let mut healthy_bundles = 0;
+    for entry in fs::read_dir(folder).unwrap() {
+        let bundle = entry.unwrap().path();
+        let is_healthy = bundle.to_string_lossy().ends_with("-healthy.tar.gz");
+        healthy_bundles += usize::from(is_healthy);
+        for (program, line) in &commands {
+            let mut command = Command::new(program);
+            command.args(line.split(' ')).arg("--from").arg(&bundle);
+            let output = PluginOutput::from(command.env_clear().output().unwrap());
+            let codes: &[_] = if is_healthy {
+                &[EXIT_OK]
+            } else if line.starts_with("why") {
+                // Without traces for the address, the result is unknown.
+                &[EXIT_OK, EXIT_FAULT, EXIT_ERROR]
+            } else {
+                &[EXIT_OK, EXIT_FAULT]
+            };
+            let text = format!("{}{}", output.stdout, output.stderr);
+            let is_right = codes.contains(&output.code.unwrap())
+                && !output.stdout.is_empty()
+                && !text.contains("too old")
+                && (*line != &"status" || !is_healthy || text.starts_with("OK: "));
+            assert!(is_right, "{command:?}: {output:?}");
+        }
+    }
+    assert!(healthy_bundles >= 6);
+}
+
+#[test]
+fn faults_in_a_bundle_without_a_list_of_problems_are_found() {
+    for (field, value, problem) in [
+        ("/settled", json!(false), "a bridge has not converged"),
+        (
+            "/databases/OVN_Southbound/connected",
+            json!(false),
+            "database OVN_Southbound is disconnected",
+        ),
+        (
+            "/datapath/0/error",
+            json!("no BTF"),
+            "the eBPF program is not attached",
+        ),
+    ] {
+        let workdir = Workdir::new();
+        let bundle = unpack_recording(&workdir, "0.1.0-healthy");
+        edit_json(bundle.join("agent/status.json"), |status| {
+            *status.pointer_mut(field).unwrap() = value;
+        });
+        let output = workdir.command(binary(), "status --from node").output();
+        PluginOutput::from(output.unwrap()).expect(EXIT_FAULT, &[&format!("NOT OK: {problem}")]);
+        workdir.check_from("node").expect(EXIT_OK, &[problem]);
     }
 }
 

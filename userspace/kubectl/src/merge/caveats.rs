@@ -11,14 +11,14 @@ use neighsteer_contract::{
 
 use crate::text::{Text, count};
 
-/// Returns caveats for a status response. These cover agents too old to list problems, bridges
+/// Returns caveats for a status response. These cover bundles without a list of problems, bridges
 /// without frame counters, mirror and shared lookup warnings, and objects excluded from the
 /// topology.
 pub(crate) fn for_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
-        let message = "its problems are unknown: the agent is too old to report them, so run \
-             `neighsteer status` on the node";
+        let message = "a bundle of 0.1.0 lists no problems, so only its databases, its eBPF \
+             programs, its convergence and its incidents are judged";
         caveats.push(message.to_owned());
     }
     for group in status.groups.iter() {

@@ -2,14 +2,14 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use neighsteer_contract::health::{Health, Kind, Level, WAIT_IGNORES_INCIDENTS};
+use neighsteer_contract::health::{Health, Level, WAIT_IGNORES_INCIDENTS};
 use serde::Serialize;
 
 use super::{
     Coverage, Report, cell, group_by_message, section, short_section, table, without_agent,
 };
 use crate::{
-    node_health::{StatusAnswer, describe, item},
+    node_health::{NOT_CONVERGED, StatusAnswer, describe},
     text::{Text, short_list},
 };
 
@@ -117,8 +117,7 @@ pub(crate) struct NodeStatus {
     incidents: usize,
     /// Problems on the node, excluding incidents.
     problems: Vec<Text>,
-    /// `false` if the agent is too old to include problems in its JSON and its text output was
-    /// unavailable.
+    /// `false` for a bundle of 0.1.0, which shows only the main problems.
     are_problems_known: bool,
     bridges: Vec<Text>,
     pod: Text,
@@ -138,25 +137,14 @@ impl NodeStatus {
         let are_problems_known = status.problems.is_some();
         let is_settled = status.settled && !status.steering.iter().any(|it| it.waits_for_manager);
         // `problems` is complete even if so many incidents are open that `health` is truncated.
-        let problems = status.problems.iter().flat_map(|list| &list.kept);
-        let problems: Vec<_> = problems
-            .filter(|problem| !problem.is_incident)
-            .map(|problem| item(Kind::Problem, &problem.found, problem.advice.as_deref()))
-            .collect();
-        let unknown =
-            (!are_problems_known).then_some("the agent is too old to report its problems");
+        let problems = answer.problems();
         let obstacle = answer
             .unapplied_settings()
             .or_else(|| problems.first().map(|problem| problem.text.clone()))
-            .or_else(|| unknown.map(Text::new))
-            .or_else(|| (!is_settled).then(|| Text::new("a bridge has not converged")));
+            .or_else(|| (!is_settled).then(|| Text::new(NOT_CONVERGED)));
 
         let summary = Text::new(format!("agent {version} on {name} is {state}"));
-        let mut health = answer.into_health(summary);
-        if let Some(text) = unknown {
-            health.items.kept.push(item(Kind::Problem, text, None));
-            health = Health::new(health.summary, health.items.kept);
-        }
+        let health = answer.into_health(summary);
         Self {
             version,
             ovn_version,
@@ -230,11 +218,6 @@ impl Report for StatusReport {
             "IMAGE",
         ];
         let rows = self.worst_first().into_iter().map(|(node, status)| {
-            let problems = if status.are_problems_known {
-                Some(status.problems.len())
-            } else {
-                None
-            };
             let bridges = short_list(&status.bridges).replace(", ", ",");
             vec![
                 node.to_string(),
@@ -243,7 +226,7 @@ impl Report for StatusReport {
                 status.networks.to_string(),
                 status.state.to_owned(),
                 status.incidents.to_string(),
-                cell(problems),
+                status.problems.len().to_string(),
                 status.mode.to_string(),
                 if bridges.is_empty() {
                     "-".to_owned()
