@@ -132,12 +132,8 @@ fn internal_ips(
     gateway: Option<&Gateway>,
     problems: &mut Vec<Problem>,
 ) -> BTreeSet<IpAddr> {
-    let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems)
-        .iter()
-        .filter(|entry| {
-            let kind = entry.get("type").and_then(Value::as_str);
-            kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("InternalIP"))
-        });
+    let listed = entries(object.pointer("/status/addresses"), ADDRESSES, problems);
+    let entries = listed.iter().filter(|entry| has_type(entry, "InternalIP"));
     let mut invalid = Vec::new();
     let status_ips: Vec<_> = entries
         .map(|entry| parse_address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES))
@@ -169,7 +165,31 @@ fn internal_ips(
         let problem = format!("{NETWORKS} does not include {first}{more} from {ADDRESSES}");
         problems.push(Problem::Other(problem));
     }
+    // A mistyped `InternalIP` must not lose its address silently.
+    let mistyped_ip = listed
+        .iter()
+        .filter(|entry| !ADDRESS_TYPES.iter().any(|kind| has_type(entry, kind)))
+        .filter_map(|entry| parse_address(entry.get("address")?, ADDRESSES).ok())
+        .find(|ip| is_gateway_address(ip) && !gateway_ips.contains(ip));
+    if let Some(ip) = mistyped_ip {
+        let problem = format!("{ip} has an unknown type in {ADDRESSES}: write InternalIP");
+        problems.push(Problem::Other(problem));
+    }
     gateway_ips
+}
+
+/// The types that Kubernetes defines for the entries of `status.addresses`.
+const ADDRESS_TYPES: [&str; 5] = [
+    "InternalIP",
+    "ExternalIP",
+    "InternalDNS",
+    "ExternalDNS",
+    "Hostname",
+];
+
+fn has_type(address: &Value, wanted: &str) -> bool {
+    let kind = address.get("type").and_then(Value::as_str);
+    kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case(wanted))
 }
 
 /// Returns the EgressIPs currently hosted on a node. Some clouds list these as node addresses.

@@ -93,6 +93,30 @@ fn address_type_is_read_in_any_case() {
 }
 
 #[test]
+fn gateway_address_of_unknown_type_is_reported() {
+    let config = json!({"default": {
+        "mode": "shared", "mac-address": MAC, "ip-addresses": ["10.89.0.19/24", "fd00::13/64"],
+    }});
+    let annotations = json!({
+        "k8s.ovn.org/node-chassis-id": "chassis-1",
+        "k8s.ovn.org/l3-gateway-config": config.to_string(),
+    });
+    for (kind, address, is_reported) in [
+        ("InternalIP.", "fd00::13", true),
+        ("ExternalIP", "fd00::13", false),
+        ("Custom", "10.89.0.19", false),
+        ("Custom", "192.0.2.7", false),
+    ] {
+        let addresses = json!([
+            {"type": "InternalIP", "address": "10.89.0.19"},
+            {"type": kind, "address": address},
+        ]);
+        let problems = node(annotations.clone(), addresses).problems;
+        assert_eq!(problems.len(), usize::from(is_reported), "{problems:?}");
+    }
+}
+
+#[test]
 fn dpu_host_address_must_be_ipv4() {
     // Returns the parsed address, and the problems that mention this annotation.
     let parse = |text: Value| {
