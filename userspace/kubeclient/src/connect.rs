@@ -4,7 +4,7 @@
 use std::{
     future::{Ready, ready},
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -25,6 +25,7 @@ use tower::Service as _;
 use crate::{
     proxy::{Login, Proxy},
     tls::{Tls, TlsRefusal},
+    warning::Warn,
 };
 
 /// How long a connection is idle before its first TCP keepalive.
@@ -33,6 +34,8 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered TCP keepalives after which a connection is dropped.
 const KEEPALIVE_RETRIES: u32 = 3;
+/// How long a proxy may take to connect before the user is told of it.
+const SLOW_PROXY: Duration = Duration::from_secs(3);
 
 trait Io: Read + Write + Send + Unpin {}
 
@@ -47,6 +50,7 @@ pub(crate) struct Connector {
     /// A hint appended to connection errors that explains how to enable or bypass the proxy. Empty
     /// if the environment does not configure one.
     pub(crate) proxy_hint: &'static str,
+    pub(crate) warn: Warn,
 }
 
 /// An open connection, which may be tunnelled, encrypted or both.
@@ -89,9 +93,19 @@ impl Connector {
     }
 
     async fn connect_via_proxy(&self, proxy: &Proxy, server: &Uri) -> io::Result<Stream> {
-        let io = self
-            .open_proxy_stream(proxy, server.clone())
-            .await
+        let mut opening = pin!(self.open_proxy_stream(proxy, server.clone()));
+        // The caller's deadline can end the attempt with an error that does not name the proxy.
+        let result = match timeout(SLOW_PROXY, &mut opening).await {
+            Ok(result) => result,
+            Err(_) => {
+                (self.warn)(
+                    "the proxy is slow or does not answer: to connect directly, add the API \
+                     server to NO_PROXY, or remove proxy-url from the kubeconfig",
+                );
+                opening.await
+            }
+        };
+        let io = result
             .map_err(|error| self.connection_error(&format!("the proxy {}", proxy.url), &error))?;
         self.start_tls_if_https(io, server).await
     }

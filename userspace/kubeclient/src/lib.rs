@@ -66,6 +66,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         tls,
         timeout: config.connect_timeout,
         proxy_hint,
+        warn,
     });
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);
