@@ -68,7 +68,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
           # These probes fail only if the agent hangs, not because of an incident.
           # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.
@@ -213,9 +212,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
-            # With offload, only probes find a next hop's new MAC. Not in the settings: 0.5.0 refuses it there.
+            # With offload, only probes find a next hop's new MAC.
             - { name: NEIGHSTEER_NEXT_HOP_PROBE_INTERVAL, value: "2s" }
           # These probes fail only if the agent hangs, not because of an incident.
           # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.
@@ -358,7 +356,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
           # These probes fail only if the agent hangs, not because of an incident.
           # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.

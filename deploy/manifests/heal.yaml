@@ -66,7 +66,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
           # These probes fail only if the agent hangs, not because of an incident.
           # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.

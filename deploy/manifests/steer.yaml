@@ -25,13 +25,12 @@ spec:
       annotations:
         # Each pod has its own settings: new ones come with a new pod, and `kubectl rollout undo` brings the old ones.
         neighsteer/settings: |
-          disable-udn-arp-ndp-flood = true
-          enable-network-segmentation = true
           http = "127.0.0.1:9477"
           metrics = "0.0.0.0:9478"
           mode = "full"
           node-bindings = "asked"
           nodes = "kubernetes"
+          steer = true
     spec:
       serviceAccountName: neighsteer
       automountServiceAccountToken: true
@@ -67,7 +66,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
           # These probes fail only if the agent hangs, not because of an incident.
           # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.

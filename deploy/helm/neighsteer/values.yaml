@@ -1,4 +1,4 @@
-# README.md describes each value. A key that the chart does not know gets a warning in the notes, or is refused.
+# README.md describes each value. The chart refuses a key that it does not know.
 
 # true: the agents steer. false: they observe. Not set: they observe, unless their settings have both feature gates.
 steer:
@@ -115,9 +115,6 @@ networkPolicy:
   from:
     - namespaceSelector:
         matchLabels: { kubernetes.io/metadata.name: monitoring }
-
-# Do not set this. It is missing if `helm upgrade --reuse-values` has kept the defaults of a chart up to 0.4.0.
-defaultsVersion: 2
 
 neighsteer-node:
   mode: full

@@ -53,7 +53,7 @@ pub(super) fn works_as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow
     } }))?;
     ensure!(
         manifest.contains("image: neighsteer:7")
-            && manifest.contains("flood = true")
+            && manifest.contains("steer = true")
             && !manifest.contains("WARNING"),
         "as a subchart, the chart loses its own values or warns about the umbrella's"
     );
@@ -95,8 +95,7 @@ fn nest_for_umbrella(values: &Values) -> anyhow::Result<Values> {
     Ok(Values::Json(top.into()))
 }
 
-/// Checks that invalid values are rejected with the expected error. No release has ever accepted
-/// these.
+/// Checks that invalid values are rejected with the expected error.
 pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
     let schema_violations = [
@@ -112,6 +111,7 @@ pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Resul
         json!({ "networkPolicy": { "from": [] } }),
         json!({ "neighsteer-node": { "updateStrategie": "OnDelete" } }),
         json!({ "updateStrategy": "OnDelete" }),
+        json!({ "monitorng": {} }),
     ];
     let missing_segmentation =
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });

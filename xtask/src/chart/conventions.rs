@@ -191,18 +191,9 @@ impl Chart<'_> {
     fn node_section_may_equal_default(&self) -> anyhow::Result<()> {
         let shared =
             json!({ "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
-        for request in ["40Mi", "64Mi"] {
-            let node_resources = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
-            let node_section = json!({ "resources": node_resources });
-            let set_by_user = json!({ "resources": shared, "neighsteer-node": node_section });
-            self.expect_fields(&set_by_user, CONTAINER, &[("resources", node_resources)])?;
-
-            // When `--reuse-values` carries these quantities over from 0.3.0 or 0.4.0, they are
-            // just the old defaults, so the shared values win.
-            let reused = json!({ "resources": shared, "neighsteer-node": node_section, "defaultsVersion": null });
-            self.expect_fields(&reused, CONTAINER, &[("resources", shared.clone())])?;
-        }
-        Ok(())
+        let defaults = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": "64Mi" } });
+        let values = json!({ "resources": shared, "neighsteer-node": { "resources": defaults } });
+        self.expect_fields(&values, CONTAINER, &[("resources", defaults)])
     }
 
     /// A key whose value or entries are commented out is `null` in YAML.
@@ -249,8 +240,6 @@ impl Chart<'_> {
         )
     }
 
-    /// Release 0.3.0 requested only 40Mi, so existing users may have set a limit below the current
-    /// default request.
     fn default_request_is_clamped_to_limit(&self) -> anyhow::Result<()> {
         let low_limit = json!({ "resources": { "limits": { "memory": "48Mi" } } });
         for values in [json!({ "neighsteer-node": low_limit }), low_limit] {
@@ -279,21 +268,32 @@ impl Chart<'_> {
         let render = |values: &[Values]| self.helm.render(self.path, values);
         let file = |name| Values::File(self.path.join(name));
         let steer = |is_on: bool| Values::Json(json!({ "steer": is_on }));
-        ensure!(
-            render(&[steer(true)])? == render(&[file("values-steer.yaml")])?,
-            "steer=true differs from values-steer.yaml"
-        );
+        // With the gates, the agent's default for `node-bindings` differs, so the chart sets it.
+        let gates = "disable-udn-arp-ndp-flood = true\nenable-network-segmentation = true";
+        for (values, expected) in [
+            (steer(true), "steer = true"),
+            (file("values-steer.yaml"), gates),
+        ] {
+            let rendered = render(&[values])?;
+            for line in expected.lines().chain([r#"node-bindings = "asked""#]) {
+                ensure!(rendered.contains(line), "a steering agent lacks `{line}`");
+            }
+        }
         let off = render(&[
             file("values-steer.yaml"),
             file("values-dpu.yaml"),
             steer(false),
         ])?;
         ensure!(
-            // The setting `disable-udn-arp-ndp-flood` enables steering.
-            !off.contains("flood = true"),
+            !off.contains("flood = true") && !off.contains("steer = true"),
             "steering is still enabled with steer=false"
         );
         let remove = json!({ "neighsteer": { "remove": true } });
+        let removing = render(&[steer(true), Values::Json(json!({ "global": remove }))])?;
+        ensure!(
+            !removing.contains("steer = true"),
+            "the pods of a removal steer"
+        );
         for (values, setting) in [
             (json!({ "heal": true }), Some("heal = true")),
             (
@@ -392,7 +392,6 @@ impl Chart<'_> {
                 "helm uninstall neighsteer",
             ),
             (json!({ "global": { "neighster": {} } }), "global.neighster"),
-            (json!({ "monitorng": {} }), "monitorng"),
             (json!({ "tags": null }), "tags is empty"),
             (
                 json!({ "image": { "repository": "registry.example/agent:7" } }),

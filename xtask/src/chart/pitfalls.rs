@@ -144,11 +144,9 @@ fn tag_resolves_to_intended_image(chart: &Chart) -> anyhow::Result<()> {
         chart.expect_fields(&values, CONTAINER, &[("image", json!(image))])?;
         expect_no_warning(chart, &values)?;
     }
-    expect_warning(
-        chart,
-        &json!({ "global": with_tag(json!(digest)) }),
-        "is a digest",
-    )?;
+    let image = [("image", json!(format!("neighsteer@{digest}")))];
+    let in_global = json!({ "global": with_tag(json!(digest)) });
+    chart.expect_fields(&in_global, CONTAINER, &image)?;
     expect_warning(
         chart,
         &with_tag(json!(1.0)),

@@ -27,11 +27,6 @@ fn surge_pod_preemption_is_opt_in(chart: &Chart) -> anyhow::Result<()> {
     let critical = "system-node-critical";
     for (values, expected_class) in [
         (json!({}), "neighsteer"),
-        // The values that `--reuse-values` carries over from 0.2.0.
-        (
-            json!({ "priorityClassName": critical, "priorityClass": null }),
-            "neighsteer",
-        ),
         (json!({ "priorityClassName": critical }), critical),
         (json!({ "neighsteer-node": { "maxSurge": 0 } }), critical),
     ] {

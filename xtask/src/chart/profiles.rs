@@ -27,6 +27,7 @@ pub(super) fn all(chart: &Path) -> [Profile; 10] {
     let agents = |name, values| profile(name, values, ALL_TEMPLATES);
     let global = |values| Values::Json(json!({ "global": { "neighsteer": values } }));
     let heal = || Values::Json(json!({ "heal": true }));
+    let steer = || Values::Json(json!({ "steer": true }));
     let openshift = || file("values-openshift.yaml");
     let namespace = || global(json!({ "namespace": "neighsteer" }));
     let remove = global(json!({ "remove": true }));
@@ -37,7 +38,7 @@ pub(super) fn all(chart: &Path) -> [Profile; 10] {
     [
         agents("observe", vec![]),
         agents("heal", vec![heal()]),
-        agents("steer", vec![file("values-steer.yaml")]),
+        agents("steer", vec![steer()]),
         agents("dpu", vec![file("values-dpu.yaml")]),
         agents("dpu-host", vec![file("values-dpu-host.yaml")]),
         agents("openshift", vec![openshift(), namespace()]),

@@ -15,9 +15,6 @@
 {{- $warnings = append $warnings "tags is empty, so DPUs and their hosts get agents too: remove the key to get the default" }}
 {{- end }}
 {{- $image := include "neighsteer.image" . | fromJson }}
-{{- if regexMatch ":@?sha[0-9]+:" $image.reference }}
-{{- $warnings = append $warnings "the image's tag in global is a digest, so no pod can start: give it as image.tag" }}
-{{- end }}
 {{- /* A template gets only the number, not what the file says. An integer of --set is exact, and no float. */}}
 {{- range $path, $given := dict "image" .Values.image "global.image" (.Chart.IsRoot | ternary $global.image nil) }}
 {{- $tag := ($given | default dict).tag }}

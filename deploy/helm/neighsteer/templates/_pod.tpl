@@ -16,8 +16,7 @@
 {{- /* The default of a published chart begins with a registry. */}}
 {{- $_ := set $image "repository" (print (trimSuffix "/" $own.registry) "/" ($own.repository | default (regexReplaceAll "^[^/]*/" $default ""))) }}
 {{- end }}
-{{- /* Only image.tag can be a digest: the tags in `global` render as they were released. */}}
-{{- $isDigest := regexMatch "^@?sha[0-9]+:" (toString $own.tag) }}
+{{- $isDigest := regexMatch "^@?sha[0-9]+:" $image.tag }}
 {{- $_ := set $image "reference" (print $image.repository ($isDigest | ternary (print "@" (trimPrefix "@" $image.tag)) (print ":" $image.tag))) }}
 {{- if and $own.digest (not (contains "@" $image.reference)) }}
 {{- $_ := set $image "reference" (print $image.reference "@" $own.digest) }}
@@ -30,7 +29,7 @@
 {{- (.Values.serviceAccount | default dict).name | default .Values._derived.name | toYaml }}
 {{- end }}
 
-{{- /* A kind's maxSurge, or nothing. Kubernetes allows only one of it and maxUnavailable, and released values set that. */}}
+{{- /* A kind's maxSurge, or nothing. Kubernetes allows only one of it and maxUnavailable. */}}
 {{- define "neighsteer.maxSurge" }}
 {{- $surge := hasKey . "maxSurge" | ternary .maxSurge "5%" | toString }}
 {{- if and (not (has $surge (list "0" "0%"))) (has (toString .maxUnavailable) (list "5%" "0" "0%")) }}
@@ -38,7 +37,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* The agent's configuration file. `steer` becomes the two gates, which the agents of all releases know. */}}
+{{- /* The agent's configuration file. */}}
 {{- define "neighsteer.settings" }}
 {{- $shared := .top.global.neighsteer }}
 {{- $address := regexReplaceAll "^[^\\[]*:.*$" $shared.metricsAddress "[${0}]" }}
@@ -46,24 +45,26 @@
 {{- with $shared.metricsFrom }}
 {{- $_ := set $ports "metrics-from" . }}
 {{- end }}
-{{- $gates := and .top.steer (dig "enable-network-segmentation" true (.kind.settings | default dict)) | empty | ternary dict (dict "enable-network-segmentation" true "disable-udn-arp-ndp-flood" true) }}
-{{- $settings := mergeOverwrite (deepCopy $shared.settings) $gates (.kind.settings | default dict | deepCopy) $ports (dict "mode" .kind.mode) }}
-{{- if eq (toString .top.steer) "false" }}
+{{- $own := .kind.settings | default dict }}
+{{- $settings := mergeOverwrite (deepCopy $shared.settings) (deepCopy $own) $ports (dict "mode" .kind.mode) }}
+{{- if and .top.steer (dig "enable-network-segmentation" true $own) (dig "disable-udn-arp-ndp-flood" true $own) }}
+{{- $settings = set (omit $settings "enable-network-segmentation" "disable-udn-arp-ndp-flood") "steer" true }}
+{{- else if eq (toString .top.steer) "false" }}
 {{- $settings = omit $settings "disable-udn-arp-ndp-flood" }}
 {{- end }}
 {{- if kindIs "bool" .top.heal }}
-{{- $_ := set $settings "heal" (and .top.heal (dig "heal" true (.kind.settings | default dict))) }}
+{{- $_ := set $settings "heal" (and .top.heal (dig "heal" true $own)) }}
 {{- end }}
 {{- if eq .kind.mode "dpu-host" }}
 {{- /* There is no Open vSwitch to steer, and no router that needs the nodes. */}}
-{{- $settings = omit $settings "nodes" "node-bindings" "enable-network-segmentation" "disable-udn-arp-ndp-flood" "heal" }}
+{{- $settings = omit $settings "nodes" "node-bindings" "steer" "enable-network-segmentation" "disable-udn-arp-ndp-flood" "heal" }}
 {{- end }}
 {{- if .top._derived.lacksHosts }}
 {{- $settings = omit $settings "nodes" }}
 {{- end }}
 {{- if $shared.remove }}
 {{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
-{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "flows" "heal" "tag") (dict "datapath" "none") }}
+{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "steer" "disable-udn-arp-ndp-flood" "flows" "heal" "tag") (dict "datapath" "none") }}
 {{- end }}
 {{- if and (get $settings "disable-udn-arp-ndp-flood") (not (get $settings "enable-network-segmentation")) }}
 {{- fail "the setting disable-udn-arp-ndp-flood needs enable-network-segmentation: set both, or steer=true" }}
@@ -95,7 +96,7 @@
 {{- range $ofKind := $alternatives }}
 {{- $term := dict }}
 {{- range $key, $first := dict "matchExpressions" $ofKind "matchFields" list }}
-{{- with concat $first (dig $key list $own) (dig $key list $ofDpf) }}
+{{- with concat $first (get $own $key | default list) (get $ofDpf $key | default list) }}
 {{- $_ := set $term $key . }}
 {{- end }}
 {{- end }}
@@ -118,17 +119,12 @@
 {{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "64Mi") "limits" (dict "memory" "512Mi") }}
 {{- /* The defaults as charts/agent/values.yaml spells them. */}}
 {{- $marked := list "requests.cpu=10.0m" "requests.memory=64.0Mi" "limits.memory=512.0Mi" }}
-{{- $replaceable := $marked }}
-{{- if not .top.defaultsVersion }}
-{{- /* `helm upgrade --reuse-values` keeps the defaults of a chart up to 0.4.0, which look like a user's values. */}}
-{{- $replaceable = concat $marked (list "requests.cpu=10m" "requests.memory=40Mi" "requests.memory=64Mi" "limits.memory=512Mi") }}
-{{- end }}
 {{- $resources := .kind.resources | default dict | deepCopy }}
 {{- range $section, $quantities := .top.resources }}
 {{- $own := get $resources $section | default dict }}
 {{- /* A section that is null removes its defaults. */}}
 {{- range $name, $quantity := kindIs "invalid" $quantities | ternary (dict "cpu" nil "memory" nil) $quantities }}
-{{- if or (eq (toString (get $own $name)) "") (has (printf "%s.%s=%v" $section $name (get $own $name)) $replaceable) }}
+{{- if or (eq (toString (get $own $name)) "") (has (printf "%s.%s=%v" $section $name (get $own $name)) $marked) }}
 {{- $_ := set $own $name $quantity }}
 {{- if kindIs "invalid" $quantity }}
 {{- $_ := unset $own $name }}

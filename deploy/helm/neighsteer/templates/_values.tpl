@@ -3,12 +3,13 @@
 {{- /* Each template calls this first. All templates share the values, so it works once. */}}
 {{- define "neighsteer.prepare" }}
 {{- if not (kindIs "map" .Values._derived) }}
-{{- include "neighsteer.dropUnknownValues" . }}
+{{- $_ := set .Values "_derived" (dict "warnings" list) }}
+{{- include "neighsteer.normalizeTypes" . }}
 {{- include "neighsteer.restoreDefaults" . }}
 {{- include "neighsteer.dropConflicts" . }}
 {{- include "neighsteer.chooseNames" . }}
 {{- include "neighsteer.fitDpuCluster" . }}
-{{- include "neighsteer.chooseRollout" . }}
+{{- include "neighsteer.choosePriorityClass" . }}
 {{- if .Values._derived.isDisabled }}
 {{- include "neighsteer.dropAllObjects" . }}
 {{- end }}
@@ -99,7 +100,7 @@
 {{- $name }}
 {{- end }}
 
-{{- /* 0.1.0 ignored these values. In an upgrade, they would replace all agents at once, or take their rights away. */}}
+{{- /* An upgrade keeps the installed names and roles: a change would replace all agents at once, or take their rights away. */}}
 {{- define "neighsteer.chooseNames" }}
 {{- $top := .Values }}
 {{- $name := $top.fullnameOverride | default $top.nameOverride | default "neighsteer" }}
@@ -114,7 +115,7 @@
 {{- $namespace = $usual }}
 {{- $installed = include "neighsteer.installedName" (list . $usual) }}
 {{- end }}
-{{- /* Up to 0.2.0, values-openshift.yaml chose this namespace, whatever that of the release. */}}
+{{- /* On OpenShift, the objects may be in this namespace, whatever that of the release. */}}
 {{- if and (not $installed) (not $top.global.neighsteer.namespace) $top.global.neighsteer.securityContextConstraints }}
 {{- $installed = include "neighsteer.installedName" (list . "openshift-ovn-kubernetes") }}
 {{- $namespace = $installed | empty | ternary $namespace "openshift-ovn-kubernetes" }}
@@ -126,13 +127,6 @@
 {{- if and (not $hasRoles) (eq (lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" $name | dig "metadata" "annotations" "meta.helm.sh/release-name" "") .Release.Name) }}
 {{- $hasRoles = true }}
 {{- include "neighsteer.warn" (list . (printf "rbac.create=false is ignored while the agents use the release's roles: bind your own, delete the ClusterRoleBinding %s, and upgrade again" $name)) }}
-{{- end }}
-{{- else }}
-{{- /* `helm template` sees no cluster, so it cannot recognise an upgrade. */}}
-{{- range $key, $differs := dict $nameKey (ne $name "neighsteer") "namespaceOverride" (ne $namespace $usual) }}
-{{- if and $differs (not (lookup "v1" "ServiceAccount" "default" "default")) }}
-{{- include "neighsteer.warn" (list $ (printf "%s takes effect, but chart 0.1.0 ignored it: to update the objects of that chart, remove it" $key)) }}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- range $key, $value := dict "name" $name "namespace" $namespace "hasRoles" $hasRoles }}
@@ -167,22 +161,12 @@
 {{- end }}
 {{- end }}
 
-{{- define "neighsteer.chooseRollout" }}
+{{- define "neighsteer.choosePriorityClass" }}
 {{- $top := .Values }}
-{{- /* 0.2.0 had this default, and no key priorityClass: both come with `--reuse-values`. */}}
-{{- if and (eq (toString $top.priorityClassName) "system-node-critical") (not $top.priorityClass) }}
-{{- $_ := unset $top "priorityClassName" }}
-{{- end }}
 {{- $_ := set $top._derived "hasPriorityClass" (and (not $top.priorityClassName) (dig "create" true ($top.priorityClass | default dict))) }}
-{{- $tag := (include "neighsteer.image" . | fromJson).tag }}
 {{- range $alias, $agent := .Subcharts }}
-{{- if include "neighsteer.maxSurge" $agent.Values }}
-{{- if regexMatch `^v?0\.1(\.0)?($|[^0-9.])` $tag }}
-{{- $_ := set $agent.Values "maxSurge" 0 }}
-{{- include "neighsteer.warn" (list $ (printf "%s.maxSurge is off, since an agent with the image tag %q cannot wait for another: the old pod ends first" $alias $tag)) }}
-{{- else if and (not $top._derived.hasPriorityClass) (hasPrefix "system-" ($top.priorityClassName | default "system-node-critical")) }}
+{{- if and (include "neighsteer.maxSurge" $agent.Values) (not $top._derived.hasPriorityClass) (hasPrefix "system-" ($top.priorityClassName | default "system-node-critical")) }}
 {{- include "neighsteer.warn" (list $ (printf "with a system priority class, an upgrade evicts a pod from a full node: remove priorityClassName and priorityClass.create, or set %s.maxSurge=0" $alias)) }}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

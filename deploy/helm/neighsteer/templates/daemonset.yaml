@@ -6,11 +6,6 @@
 {{- $paths := mergeOverwrite (dict "openvswitch" "/var/run/openvswitch" "bpf" "/sys/fs/bpf" "state" "/run/neighsteer") ($shared.hostPaths | default dict) }}
 {{- $account := $top.serviceAccount | default dict }}
 {{- $dpf := $top.serviceDaemonSet }}
-{{- if $top._derived.isDisabled }}
-{{- range $top._derived.warnings }}
-# WARNING: {{ . }}
-{{- end }}
-{{- end }}
 {{- /* Helm leaves out the subcharts whose tags are off. They have values only. */}}
 {{- range $alias := list "neighsteer-dpu-host" "neighsteer-dpu" "neighsteer-node" }}
 {{- with get $.Subcharts $alias }}
@@ -117,14 +112,13 @@ spec:
                   fieldPath: spec.nodeName
             {{- end }}
             {{- if $surge }}
-            # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
             {{- end }}
             {{- /* A variable overrides the settings, so it must give way to the user's value. */}}
             {{- $interval := "NEIGHSTEER_NEXT_HOP_PROBE_INTERVAL" }}
             {{- $hasInterval := hasKey (merge dict ($kind.settings | default dict) $shared.settings) "next-hop-probe-interval" }}
             {{- if and (eq $kind.mode "dpu") (not $hasInterval) (not (contains $interval (toJson $top.extraEnv))) }}
-            # With offload, only probes find a next hop's new MAC. Not in the settings: 0.5.0 refuses it there.
+            # With offload, only probes find a next hop's new MAC.
             - { name: {{ $interval }}, value: "2s" }
             {{- end }}
             {{- with $top.extraEnv }}
