@@ -1,4 +1,4 @@
-//! Re-exports the shared rig and adds helpers for the agent tests. The `released` suite also
+//! Re-exports the shared rig and adds helpers for the agent tests. `lab_compatibility` also
 //! includes this file.
 
 use neighsteer_tests::lab::BRIDGE;

@@ -15,16 +15,13 @@ pub(crate) enum Tier {
     Kernel,
     /// One lab test per feature
     Smoke,
-    /// Integration tests against real OVS and OVN (lab_*, released)
+    /// Integration tests against real OVS and OVN (lab_*)
     Lab,
     /// The steering, mirroring and incident lab tests, rerun on OVN from Debian sid
     Newest,
     /// The kernel tier and the Open vSwitch kernel datapath tests (vm_*), in a VM with Linux 6.1
     Vm,
 }
-
-/// Prefixes of the binaries whose tests start real daemons.
-const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 
 impl Tier {
     /// Returns the tier an integration test binary belongs to.
@@ -33,7 +30,7 @@ impl Tier {
             Self::Kernel
         } else if test.starts_with("vm_") {
             Self::Vm
-        } else if LAB_PREFIXES.iter().any(|prefix| test.starts_with(prefix)) {
+        } else if test.starts_with("lab_") {
             Self::Lab
         } else {
             Self::Pure

@@ -11,7 +11,11 @@ use crate::{exec, workspace::Workspace};
 
 /// Files allowed to mention nonexistent pages: the changelog, recordings and this module's
 /// examples.
-const EXEMPT_PATHS: [&str; 3] = ["CHANGELOG.md", "tests/tests/released/", "xtask/src/links/"];
+const EXEMPT_PATHS: [&str; 3] = [
+    "CHANGELOG.md",
+    "tests/tests/lab_compatibility/",
+    "xtask/src/links/",
+];
 
 /// Checks Markdown links, and the pages that code, messages, the chart and alerts cite.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {

@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn binary_prefix_selects_tier() {
-        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_target);
+        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "lab_tools"].map(test_target);
         let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
             .into_iter()
             .map(|run| (run.tier, run.target_flags.join(" ")))
@@ -150,7 +150,7 @@ mod tests {
             selections,
             [
                 (Tier::Pure, "--test=cli".to_owned()),
-                (Tier::Lab, "--test=lab_fan_out --test=released".to_owned()),
+                (Tier::Lab, "--test=lab_fan_out --test=lab_tools".to_owned()),
             ]
         );
     }

@@ -1,0 +1,11 @@
+//! Lists what the last release had and this build lacks. Each entry that the user docs showed has
+//! an upgrade step in CHANGELOG.md. Recording a new release empties the lists.
+
+/// Flags without their dashes, which are also the names of settings.
+pub const FLAGS: &[&str] = &["no-scan-limit"];
+
+/// Paths in the chart's `values.yaml`.
+pub const VALUES: &[&str] = &[".defaultsVersion"];
+
+/// JSON paths and names of metrics, as in `output.txt`. An entry covers all paths below it.
+pub const OUTPUT: &[&str] = &[];
