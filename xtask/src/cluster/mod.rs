@@ -2,7 +2,7 @@
 //! binary.
 
 mod contents;
-mod releases;
+mod last_release;
 mod shape;
 
 use std::{
@@ -30,9 +30,8 @@ pub(crate) enum Subcommand {
     Test {
         #[command(flatten)]
         options: ClusterOptions,
-        /// A directory with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395,
-        /// cc9940c3, ca3b8118, 274af5ce, 228fe609 and 6474b6a3 [default: they are built from git]
-        #[arg(long, value_name = "FOLDER")]
+        /// The agent of the last release, to upgrade from [default: it is built from git]
+        #[arg(long, value_name = "FILE")]
         released: Option<PathBuf>,
         /// Run only these steps, by their numbers in the test's output
         #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
@@ -76,7 +75,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
                 ..
             } = subcommand
             {
-                releases::write(workspace, released.as_deref(), &dir)?;
+                last_release::write(workspace, released.as_deref(), &dir)?;
                 command.arg("test");
                 if *keep {
                     command.arg("--keep");

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use neighsteer_ovn::steering::plan::COOKIE;
 use serde_json::Value;
 
-use super::{docs, false_alarm};
+use super::docs;
 use crate::{
     kubernetes::{
         cluster::Cluster, node::Node, shape::TENANT, user::CommandOutput, wait::retry_until,
@@ -27,7 +27,7 @@ pub(super) enum Mode {
 /// The context that is passed to every step.
 pub(super) struct StepContext<'a> {
     pub(super) cluster: &'a Cluster,
-    /// The run's directory, which holds the transcript and the older releases.
+    /// The run's directory, which holds the transcript and the last release.
     pub(super) folder: &'a Path,
     /// Each node's inventory (one line per flow, port flag, pin and so on) before the first step.
     pub(super) initial_snapshots: Vec<BTreeSet<String>>,
@@ -85,13 +85,7 @@ impl StepContext<'_> {
         let verb = if steers { "steer" } else { "observe" };
         retry_until(&format!("the agent on {name} to {verb}"), || {
             let output = self.run_on_node(node, "status --output json")?;
-            let status = output.json()?;
-            // One older release exits with 1 because of a known false alarm. Tolerate only that.
-            if output.code == Some(1) && status["version"] == false_alarm::AFFECTED_VERSION {
-                false_alarm::ensure_only_problem(&self.run_on_node(node, "status")?.stdout)?;
-            } else {
-                output.expect_exit(0)?;
-            }
+            let status = output.expect_exit(0)?.json()?;
 
             // `steering_gate` shows whether steering is enabled. The datapath has a mode once the
             // eBPF program is attached.

@@ -18,9 +18,6 @@ use crate::{
     stale_macs::{Kind, Stream},
 };
 
-/// The chart of 0.5.0.
-const RELEASED_CHART: &str = "0.5.0-274af5ce/deploy/helm/neighsteer";
-
 pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
     let user = &context.cluster.user;
     let node = context.cluster.first_node()?;
@@ -84,11 +81,13 @@ pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
     apply(egress_ip_object(ip, &node.name))?;
     wait_for_counter("egress_ip_repairs", 1)?;
 
-    // Under the role of 0.5.0, the agent cannot see the assignment, and finds no other host.
+    // Without the right, the agent cannot see the assignment, and finds no other host.
+    let without_right = json!([
+        {"op": "test", "path": "/rules/2/resources", "value": ["egressips"]},
+        {"op": "remove", "path": "/rules/2"},
+    ]);
     user.run(&format!(
-        "helm template neighsteer '{}' --namespace ovn-kubernetes --show-only templates/rbac.yaml \
-         | kubectl auth reconcile --remove-extra-permissions --filename -",
-        context.folder.join(RELEASED_CHART).display()
+        "kubectl patch clusterrole neighsteer --type json --patch '{without_right}'"
     ))?;
     send_from(Some(first), second)?;
     wait_for_counter("egress_ip_repairs", 2)?;

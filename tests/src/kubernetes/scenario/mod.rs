@@ -6,7 +6,6 @@ mod context;
 mod docs;
 mod dpf;
 mod egress_ips;
-mod false_alarm;
 mod faults;
 mod full_node;
 mod one_off;
@@ -36,7 +35,7 @@ struct Step {
 }
 
 /// The steps in order. Each starts from the state that the previous one left.
-const STEPS: [Step; 33] = [
+const STEPS: [Step; 23] = [
     Step {
         name: "a one-off `audit` from the image gives a verdict",
         run: one_off::audit,
@@ -133,62 +132,12 @@ const STEPS: [Step; 33] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.1.0-alpha.2 steers, and the current plugin works with it",
-        run: rollout::install_alpha,
+        name: "the last release can be upgraded and rolled back, and no connection waits for a retry",
+        run: upgrades::from_last_release_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.1.0-alpha.2 can be upgraded",
-        run: rollout::upgrade,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "the upgrade can be rolled back to 0.1.0-alpha.2",
-        run: rollout::roll_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "after another upgrade, removal leaves nothing behind",
-        run: rollout::upgrade_and_remove,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.1.0 can be upgraded and rolled back, even with Helm values that the old chart ignored",
-        run: upgrades::from_0_1_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.2.0 can be upgraded and rolled back",
-        run: upgrades::from_0_2_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.3.0 can be upgraded and rolled back",
-        run: upgrades::from_0_3_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.4.0 can be upgraded and rolled back",
-        run: upgrades::from_0_4_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.5.0 can be upgraded and rolled back",
-        run: upgrades::from_0_5_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.6.0 can be upgraded and rolled back",
-        run: upgrades::from_0_6_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "0.7.0 can be upgraded and rolled back",
-        run: upgrades::from_0_7_0_and_back,
-        on_failure: OnFailure::Stop,
-    },
-    Step {
-        name: "an EgressIP heals with the chart's role, and with that of 0.5.0",
+        name: "an EgressIP heals with the chart's role, and without the right to list EgressIPs",
         run: egress_ips::heal_with_and_without_right,
         on_failure: OnFailure::Stop,
     },

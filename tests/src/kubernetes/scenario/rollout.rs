@@ -1,26 +1,21 @@
-//! Tests the procedures in docs/rollout.md: installing, enabling steering, upgrading, rolling back
-//! and uninstalling.
+//! Tests the procedures in docs/rollout.md: installing, enabling steering, going back and
+//! uninstalling.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::{
     context::{Mode, StepContext, check_first_pings},
-    docs, false_alarm,
+    docs,
 };
 use crate::{
-    exit_code::{EXIT_FAULT, EXIT_OK},
-    kubernetes::{
-        node::Node,
-        shape::{POD, TENANT},
-        wait::retry_until,
-    },
-    lab::{GATEWAY_IPV4, GATEWAY_MAC, run, wait_until},
+    exit_code::EXIT_OK,
+    kubernetes::{node::Node, wait::retry_until},
+    lab::wait_until,
 };
 
 pub(super) const IMAGE: &str = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
-const ALPHA_IMAGE: &str = "neighsteer:0.1.0-a98ed01";
 
 pub(super) fn install(context: &StepContext) -> Result<()> {
     context.run_documented(docs::INSTALL)?;
@@ -183,67 +178,9 @@ pub(super) fn uninstall(context: &StepContext) -> Result<()> {
     remove(context)
 }
 
-/// Installs an older release's chart with steering enabled. The release directory is named after
-/// the image tag.
-pub(super) fn install_release(context: &StepContext, image: &str, options: &str) -> Result<()> {
-    let tag = image.trim_start_matches("neighsteer:");
-    let mut helm = context.cluster.user.command("sh");
-    let line = format!(
-        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag={tag} {options}",
-        docs::INSTALL
-    );
-    helm.args(["-c", &line])
-        .current_dir(context.folder.join(tag));
-    run(&mut helm)
-        .context("cannot install an earlier chart")
-        .map(drop)
-}
-
-/// Installs the alpha release, and checks that the current plugin works with its agents.
-pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
-    install_release(context, ALPHA_IMAGE, /* options */ "")?;
-    context.expect_agents(Mode::Steer, ALPHA_IMAGE)?;
-    context
-        .run_plugin("check")?
-        .expect_exit(EXIT_OK)?
-        .expect_output(&["steered"])?;
-    let gateway = context.run_plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
-    gateway
-        .expect_exit(EXIT_OK)?
-        .expect_output(&[&GATEWAY_MAC.to_string()])?;
-    // Use `--passive` because the old chart doesn't grant NET_RAW, which probes require.
-    let why = format!(
-        "why {}/{} {GATEWAY_IPV4} --passive",
-        POD.namespace, POD.name
-    );
-    context
-        .run_plugin(&why)?
-        .expect_exit(EXIT_OK)?
-        .expect_output(&[&TENANT.gateway_router()])?;
-    let bundle = context.run_plugin("bundle ~/alpha-bundles")?;
-    bundle.expect_exit(EXIT_OK)?.expect_output(&["too old"])?;
-    expect_steering_count(context, context.cluster.nodes.len())
-}
-
-pub(super) fn upgrade(context: &StepContext) -> Result<()> {
-    context.run_documented(docs::UPGRADE)?;
-    context.expect_agents(Mode::Steer, IMAGE)?;
-    expect_steering_count(context, context.cluster.nodes.len())
-}
-
-pub(super) fn roll_back(context: &StepContext) -> Result<()> {
-    context.run_documented(docs::ROLL_BACK)?;
-    context.expect_agents(Mode::Steer, ALPHA_IMAGE)
-}
-
-pub(super) fn upgrade_and_remove(context: &StepContext) -> Result<()> {
-    upgrade(context)?;
-    remove(context)
-}
-
 /// Waits until the plugin reports every node as healthy, with the first `steering_count` nodes in
 /// steering mode.
-fn expect_steering_count(context: &StepContext, steering_count: usize) -> Result<()> {
+pub(super) fn expect_steering_count(context: &StepContext, steering_count: usize) -> Result<()> {
     retry_until("the plugin to report a healthy cluster", || {
         let output = context.run_plugin("status")?;
         let status = &output.stdout;
@@ -254,18 +191,6 @@ fn expect_steering_count(context: &StepContext, steering_count: usize) -> Result
                 "observing"
             };
             ensure_row_shows(status, node, mode)?;
-        }
-        // The only tolerated fault is the known false alarm of an older release.
-        if output.code == Some(EXIT_FAULT) {
-            let plugin_json = |command| {
-                context
-                    .run_plugin(&format!("{command} --output json"))?
-                    .json()
-            };
-            return false_alarm::ensure_only_finding(
-                &plugin_json("status")?,
-                &plugin_json("incidents")?,
-            );
         }
         output.expect_exit(EXIT_OK)?;
         context

@@ -1,21 +1,21 @@
 //! Tests upgrades where the new pod starts alongside the old one, including failed upgrades and
-//! rollbacks to older releases.
+//! the rollback to the last release.
 //!
 //! In a command, `…` stands for the usual Helm arguments, which `docs::expand` fills in.
 
 use std::{net::Ipv4Addr, sync::mpsc, thread};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
 use super::{
     context::{KUBECTL, Mode, StepContext, check_first_pings},
-    docs, full_node, rollout,
+    docs, rollout,
 };
 use crate::{
     kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::retry_until},
-    lab::BRIDGE,
+    lab::run,
     new_neighbours::NewNeighbours,
 };
 
@@ -23,12 +23,20 @@ use crate::{
 const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
 const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 
-// Cookie matches for `ovs-ofctl`.
-const FALLBACK_FLOWS: &str = "cookie=0x6e65696766616c6c/-1";
+/// The image tag of the last release, and the name of the folder with its sources.
+const LAST_RELEASE: &str = "0.8.0-4aba3bd3";
+
+/// A cookie match for `ovs-ofctl`.
 const SHARED_LOOKUP_FLOWS: &str = "cookie=0x6e6569676c6f6f6b/-1";
 
-/// Upgrades while a pod keeps connecting to new neighbours. No connection may need a TCP retry.
 pub(super) fn to_another_build(context: &StepContext) -> Result<()> {
+    roll_out_under_traffic(context, &docs::UPGRADE.replace("TAG", "next"))?;
+    context.expect_agents(Mode::Steer, "neighsteer:next")
+}
+
+/// Runs `helm_command` and its rollout while a pod keeps connecting to new neighbours. No
+/// connection may need a TCP retry.
+fn roll_out_under_traffic(context: &StepContext, helm_command: &str) -> Result<()> {
     let lab = &context.cluster.last_node()?.lab;
     let switches = &context.cluster.switches;
     let host = switches.add_host(lab, "neighbours", HOST_MAC, HOST_IPV4)?;
@@ -37,7 +45,7 @@ pub(super) fn to_another_build(context: &StepContext) -> Result<()> {
         let (stop, stop_rx) = mpsc::channel();
         let neighbours = &neighbours;
         let client_thread = scope.spawn(move || neighbours.connect_until(&stop_rx));
-        context.run_documented(&docs::UPGRADE.replace("TAG", "next"))?;
+        context.run_documented(helm_command)?;
         context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
         // The rollout is reported as complete while the last old pod is still terminating.
         for node in &context.cluster.nodes {
@@ -57,7 +65,9 @@ pub(super) fn to_another_build(context: &StepContext) -> Result<()> {
         "expected connections without retries; {total} were made, \
          and these were retried: {retries:?}"
     );
-    context.expect_agents(Mode::Steer, "neighsteer:next")
+    // Deleting the interface frees the switch's port at once, for the next rollout's host.
+    host.ip(&format!("link delete {HOST_INTERFACE}\n"))?;
+    Ok(host.remove()?)
 }
 
 pub(super) fn to_a_missing_tag(context: &StepContext) -> Result<()> {
@@ -141,113 +151,34 @@ fn ensure_old_agents_survive(
         .try_for_each(|node| context.expect_agent(node, Mode::Steer))
 }
 
-pub(super) fn from_0_1_0_and_back(context: &StepContext) -> Result<()> {
-    let image = "neighsteer:0.1.0-5ecc4e67";
-    let user = &context.cluster.user;
-    // The 0.1.0 chart ignores all of these. `monitorng` is a deliberate typo.
-    let ignored_values = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,\
-        commonLabels.team=net,monitorng=1";
-    rollout::install_release(context, image, ignored_values)?;
-    context.expect_agents(Mode::Steer, image)?;
+pub(super) fn from_last_release_and_back(context: &StepContext) -> Result<()> {
+    let image = format!("neighsteer:{LAST_RELEASE}");
+    let install = format!(
+        "{} --set steer=true,image.tag={LAST_RELEASE}",
+        docs::INSTALL
+    );
+    let mut shell = context.cluster.user.command("sh");
+    shell
+        .args(["-c", &install])
+        .current_dir(context.folder.join(LAST_RELEASE));
+    run(&mut shell).context("cannot install the last release's chart")?;
+    context.expect_agents(Mode::Steer, &image)?;
 
-    // Use the current chart with the old image, whose agent cannot wait for another agent to hand
-    // over. Helm's output must mention that (`maxSurge`) and the ignored values.
-    let expected_mentions = [
-        "fullnameOverride",
-        "namespaceOverride",
-        "rbac.create",
-        "monitorng",
-        "maxSurge",
-    ];
-    user.run_unchecked(&docs::expand("helm upgrade …"))?
-        .expect_exit(0)?
-        .expect_output(&expected_mentions)?;
-    context.expect_agents(Mode::Steer, image)?;
-    let list_by_label = format!("{KUBECTL} get daemonsets --selector team=net --output name");
-    user.run_unchecked(&list_by_label)?
-        .expect_output(&["/neighsteer"])?;
-
-    rollout::upgrade(context)?;
-    // Revision 1 is the original installation.
-    context.run_documented(&format!("{} 1", docs::ROLL_BACK))?;
-    context.expect_agents(Mode::Steer, image)?;
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_2_0_and_back(context: &StepContext) -> Result<()> {
-    let image = "neighsteer:0.2.0-15b93395";
-    rollout::install_release(context, image, /* options */ "")?;
-    context.expect_agents(Mode::Steer, image)?;
-    // `--reuse-values` carries over the old chart's priority class, which allows preemption.
-    full_node::upgrade(context)?;
-    context.run_documented(docs::ROLL_BACK)?;
-    context.expect_agents(Mode::Steer, image)?;
-    for node in &context.cluster.nodes {
-        // `audit` in 0.2.0 flags the fallback flows, so delete them before checking that it is
-        // otherwise clean.
-        node.lab
-            .ofctl_on(BRIDGE, &["del-flows"], &[FALLBACK_FLOWS])?;
-        retry_until("`audit` to find nothing", || {
-            context.run_on_node(node, "audit")?.expect_exit(0)
-        })?;
+    for (helm_command, image) in [(docs::UPGRADE, rollout::IMAGE), (docs::ROLL_BACK, &image)] {
+        roll_out_under_traffic(context, helm_command)?;
+        context.expect_agents(Mode::Steer, image)?;
+        // The reused values don't configure healing, so it is enabled along with steering.
+        expect_healing(context)?;
+        expect_shared_lookup(context)?;
+        expect_healthy_nodes(context)?;
+        context.run_documented(docs::GATE_ALL)?;
     }
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_3_0_and_back(context: &StepContext) -> Result<()> {
-    let image = "neighsteer:0.3.0-cc9940c3";
-    rollout::install_release(context, image, /* options */ "")?;
-    context.expect_agents(Mode::Steer, image)?;
-    rollout::upgrade(context)?;
-    expect_shared_lookup(context, Flows::Present)?;
-    context.run_documented(docs::ROLL_BACK)?;
-    context.expect_agents(Mode::Steer, image)?;
-    // 0.3.0 is unaware of our flows in br-int, so they have to expire on their own.
-    expect_shared_lookup(context, Flows::Absent)?;
-    expect_healthy_nodes(context)?;
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_4_0_and_back(context: &StepContext) -> Result<()> {
-    upgrade_and_roll_back(context, "neighsteer:0.4.0-ca3b8118")?;
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_5_0_and_back(context: &StepContext) -> Result<()> {
-    upgrade_and_roll_back(context, "neighsteer:0.5.0-274af5ce")?;
-    expect_healing(context)?;
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_6_0_and_back(context: &StepContext) -> Result<()> {
-    upgrade_and_roll_back(context, "neighsteer:0.6.0-228fe609")?;
-    expect_healing(context)?;
-    rollout::upgrade_and_remove(context)
-}
-
-pub(super) fn from_0_7_0_and_back(context: &StepContext) -> Result<()> {
-    upgrade_and_roll_back(context, "neighsteer:0.7.0-6474b6a3")?;
-    expect_healing(context)?;
-    context.run_documented(docs::GATE_ALL)?;
 
     rollout::change_first_node(context, docs::UPGRADE_ONE, "steering")?;
     rollout::change_all_nodes(context, docs::UPDATE_ALL, "steering")?;
     context.expect_agents(Mode::Steer, rollout::IMAGE)?;
+    rollout::expect_steering_count(context, context.cluster.nodes.len())?;
     rollout::remove(context)
-}
-
-/// Installs a release that has the shared lookup, upgrades it, and rolls back to it.
-fn upgrade_and_roll_back(context: &StepContext, image: &str) -> Result<()> {
-    rollout::install_release(context, image, /* options */ "")?;
-    context.expect_agents(Mode::Steer, image)?;
-    rollout::upgrade(context)?;
-    // The reused values don't configure healing, so it is enabled along with steering by default.
-    expect_healing(context)?;
-
-    context.run_documented(docs::ROLL_BACK)?;
-    context.expect_agents(Mode::Steer, image)?;
-    expect_shared_lookup(context, Flows::Present)?;
-    expect_healthy_nodes(context)
 }
 
 fn expect_healing(context: &StepContext) -> Result<()> {
@@ -276,21 +207,13 @@ fn expect_healthy_nodes(context: &StepContext) -> Result<()> {
     Ok(())
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Flows {
-    Present,
-    Absent,
-}
-
-/// Waits until the shared lookup flows are present on, or absent from, every node.
-fn expect_shared_lookup(context: &StepContext, expected: Flows) -> Result<()> {
-    let expect_present = expected == Flows::Present;
+fn expect_shared_lookup(context: &StepContext) -> Result<()> {
     context.cluster.nodes.iter().try_for_each(|node| {
-        retry_until("the shared lookup's flows to be added or removed", || {
+        retry_until("the shared lookup's flows", || {
             let flows = node
                 .lab
                 .ofctl_on("br-int", &["dump-flows"], &[SHARED_LOOKUP_FLOWS])?;
-            ensure!(flows.contains("actions=") == expect_present, "{flows}");
+            ensure!(flows.contains("actions="), "{flows}");
             Ok(())
         })
     })
