@@ -143,6 +143,8 @@ fn bundles_of_releases_open_with_their_findings() {
         ("0.6.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
         ("0.7.0-healthy", "audit", EXIT_OK, "is steered"),
         ("0.7.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
+        ("0.8.0-healthy", "audit", EXIT_OK, "is steered"),
+        ("0.8.0-no-carrier", "incidents", EXIT_FAULT, "no-carrier"),
     ] {
         let workdir = Workdir::new();
         let manifest = unpack_recording(&workdir, name).join("manifest.json");
@@ -241,6 +243,8 @@ fn check_names_the_open_incidents_in_bundles_of_releases_and_nothing_in_healthy_
         ("0.6.0-no-carrier", Some("(no-carrier)")),
         ("0.7.0-healthy", None),
         ("0.7.0-no-carrier", Some("(no-carrier)")),
+        ("0.8.0-healthy", None),
+        ("0.8.0-no-carrier", Some("(no-carrier)")),
     ] {
         let workdir = Workdir::new();
         unpack_recording(&workdir, name);
