@@ -8,4 +8,22 @@ pub const FLAGS: &[&str] = &["no-scan-limit"];
 pub const VALUES: &[&str] = &[".defaultsVersion"];
 
 /// JSON paths and names of metrics, as in `output.txt`. An entry covers all paths below it.
-pub const OUTPUT: &[&str] = &[];
+pub const OUTPUT: &[&str] = &[
+    ".bridges[].mirror.expected_probes",
+    ".bridges[].mirror.warning",
+    ".datapath[].steering_mark",
+    ".groups[].no_mark",
+    ".groups[].steering_mark",
+    ".mark",
+    ".mirror.br-ex.counters.bad_rows",
+    ".mirror.br-ex.counters.node_writes",
+    ".mirror.br-ex.counters.skips.newer",
+    ".mirror.br-ex.counters.transaction_rows",
+    ".mirror.br-ex.mode.expected_probes",
+    ".mirror.br-ex.mode.warning",
+    ".mirror.br-ex.pinned",
+    ".mirror.br-ex.pinned_missing",
+    ".origin",
+    ".pinned",
+    "[].bindings[].origin",
+];
