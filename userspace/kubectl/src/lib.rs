@@ -22,7 +22,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-
 /// Runs the plugin with the current process's arguments. `commit` is the one it was built from.
 #[must_use]
 pub fn run(commit: Option<&str>) -> ExitCode {

@@ -36,8 +36,6 @@ mod tests;
 mod tracker;
 mod unrepaired;
 
-pub use neighsteer_contract::neighbors::Record;
-
 pub use self::{
     affected::Affected,
     binding_growth::{BindingGrowth, RowCounts},

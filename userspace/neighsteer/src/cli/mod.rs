@@ -192,7 +192,6 @@ enum Command {
     Reference(commands::reference::ReferenceArgs),
 }
 
-
 /// Runs the command line and returns its exit code. The version output has `commit`.
 #[must_use]
 pub fn main(commit: Option<&str>) -> ExitCode {

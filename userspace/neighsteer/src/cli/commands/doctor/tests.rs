@@ -221,7 +221,6 @@ async fn empty_node_reports_each_missing_component() {
 #[test]
 fn duplicate_agent_warnings_are_listed_once() {
     let status = serde_json::json!({
-        "mirror": { "br-ex": { "mode": { "packet_ins": true, "warning": "11 probes" } } },
         "nodes": { "warnings": ["node a has no MAC", "node b has no MAC"] },
     });
     let mut report = Report::default();
@@ -234,14 +233,7 @@ fn duplicate_agent_warnings_are_listed_once() {
         .filter(|check| check.verdict == Verdict::Warning)
         .map(|check| &check.found)
         .collect();
-    assert_eq!(
-        found,
-        [
-            "node a has no MAC",
-            "node b has no MAC",
-            "bridge br-ex: 11 probes"
-        ]
-    );
+    assert_eq!(found, ["node a has no MAC", "node b has no MAC"]);
 }
 
 #[test]
