@@ -10,7 +10,6 @@ use std::{
 
 use serde_json::{Value, json};
 
-pub use crate::lab::COPP_RATE as RATE;
 use crate::lab::{Daemon, Lab, Network};
 
 /// The rate-limited protocols. Each has its own meter.

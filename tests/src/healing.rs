@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
 use crate::{
-    frames::Mac,
     lab::{AgentProcess, BRIDGE, EXTERNAL_INTERFACE, GATEWAY_IPV4, Network, POD_IPV4, POD_IPV6},
     rig::{Rig, eventually},
     stale_macs::{Kind, MovingHost, Stream},

@@ -28,7 +28,7 @@ pub mod generate;
 pub mod healing;
 pub mod installed;
 pub mod kernel;
-mod kernel_switch;
+pub mod kernel_switch;
 pub mod kubernetes;
 pub mod lab;
 pub mod mirroring;

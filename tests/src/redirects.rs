@@ -15,11 +15,12 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use neighsteer::agent::db::locks::lock_name;
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::steering::redirect::COOKIE;
 use nix::sys::signal::Signal;
 
 use crate::{
-    frames::{Arp, BROADCAST, Mac, arp_announcement, unsolicited_advertisement},
+    frames::{BROADCAST, arp::Arp, arp_announcement, unsolicited_advertisement},
     lab::{BRIDGE, Capture, Daemon, Lab, Namespace, Network, wait_until},
 };
 

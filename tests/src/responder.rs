@@ -10,13 +10,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use neighsteer_common::ids::Mac;
 use nix::{
     errno::Errno,
     sys::socket::{MsgFlags, recv, send},
 };
 
 use crate::{
-    frames::{Mac, arp_reply, neighbor_advertisement},
+    frames::{arp_reply, neighbor_advertisement},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, Lab, NODE_IPV4, NODE_IPV6, packet_socket},
     rig::is_request,
     stream::with_background_task,

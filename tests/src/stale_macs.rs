@@ -12,13 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use nix::sys::{
     socket::{setsockopt, sockopt::ReceiveTimeout},
     time::TimeVal,
 };
 
 use crate::{
-    frames::Mac,
     lab::{Family, Lab, LabError, Namespace, PeerNode, Result, wait_until},
     rig::TIMEOUT,
 };

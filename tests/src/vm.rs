@@ -2,8 +2,6 @@
 
 use std::{env, time::Duration};
 
-pub use crate::kernel_switch::KernelSwitch;
-
 /// Environment variable holding the VM's kernel version, in the format used by `--kernel`.
 const KERNEL_ENV: &str = "NEIGHSTEER_VM";
 /// Timeout multiplier for VMs, whose CPUs execute a combined one instruction per nanosecond.

@@ -2,11 +2,10 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use neighsteer_common::ids::Mac;
+
 use super::traffic::Server;
-use crate::{
-    frames::Mac,
-    lab::{BRIDGE_MAC, Lab, NODE_IPV4, NODE_IPV6, Namespace, PeerNode},
-};
+use crate::lab::{BRIDGE_MAC, Lab, NODE_IPV4, NODE_IPV6, Namespace, PeerNode};
 
 /// The link-local address that follows from [`BRIDGE_MAC`].
 const NODE_LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0x42, 0xacff, 0xfe12, 3);

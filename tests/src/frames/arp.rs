@@ -3,12 +3,13 @@
 use std::net::Ipv4Addr;
 
 use etherparse::{ArpEthIpv4Packet, ArpOperation};
+use neighsteer_common::ids::Mac;
 
 use super::{
-    EthernetFrame, Framing, Mac,
     addresses::ZERO_MAC,
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
 };
+use crate::frames::ethernet::{EthernetFrame, Framing};
 
 /// ARP request opcode.
 pub const REQUEST: u16 = 1;

@@ -3,7 +3,7 @@
 
 use std::net::Ipv6Addr;
 
-use super::Mac;
+use neighsteer_common::ids::Mac;
 
 /// IEEE 802.1Q customer tag.
 pub const TPID_C: u16 = 0x8100;

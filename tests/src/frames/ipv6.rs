@@ -3,8 +3,10 @@
 use std::net::Ipv6Addr;
 
 use etherparse::{IpNumber, Ipv6Header};
+use neighsteer_common::ids::Mac;
 
-use super::{EthernetFrame, Framing, Mac, ethernet::ETHERTYPE_IPV6};
+use super::ethernet::ETHERTYPE_IPV6;
+use crate::frames::ethernet::{EthernetFrame, Framing};
 
 /// Next header: hop-by-hop options.
 pub const HOP_BY_HOP: u8 = 0;

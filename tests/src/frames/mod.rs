@@ -15,11 +15,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 pub use addresses::{
     BRIDGE_MAC, BROADCAST, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, ZERO_MAC,
 };
-pub use arp::Arp;
-pub use ethernet::{EthernetFrame, Framing, Tag};
-pub use ipv6::{Extension, Ipv6};
-pub use ndp::{Ndp, NdpOption};
-pub use neighsteer_common::ids::Mac;
+use arp::Arp;
+use ndp::Ndp;
+use neighsteer_common::ids::Mac;
 
 /// Hex-encodes a frame for `ovs-appctl ofproto/trace`.
 #[must_use]

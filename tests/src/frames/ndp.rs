@@ -3,8 +3,10 @@
 use std::net::Ipv6Addr;
 
 use etherparse::{Icmpv6Header, Icmpv6Type};
+use neighsteer_common::ids::Mac;
 
-use super::{Ipv6, Mac, ipv6};
+use super::ipv6;
+use crate::frames::ipv6::Ipv6;
 
 /// ICMPv6 type: Router Solicitation.
 pub const ROUTER_SOLICITATION: u8 = 133;

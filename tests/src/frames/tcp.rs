@@ -4,8 +4,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use etherparse::PacketBuilder;
-
-use super::Mac;
+use neighsteer_common::ids::Mac;
 
 const HOP_LIMIT: u8 = 64;
 const SOURCE_PORT: u16 = 40_000;

@@ -3,6 +3,7 @@
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
 
 use super::*;
+use crate::frames::{ethernet::Tag, ipv6::Extension};
 
 #[test]
 fn advertisement_has_valid_checksum_and_option() {

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::link::{self, Body};
 use crate::frames::{
-    Arp, HOST_IP, NODE_IP,
-    arp::{REPLY, REQUEST},
+    HOST_IP, NODE_IP,
+    arp::{Arp, REPLY, REQUEST},
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
 };
 

@@ -7,8 +7,10 @@ use proptest::{collection::vec, prelude::*};
 
 use super::link::Body;
 use crate::frames::{
-    BRIDGE_MAC, Extension, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, Ndp, NdpOption,
-    ethernet::ETHERTYPE_IPV6, ipv6, ndp,
+    BRIDGE_MAC, HOST_IP6, HOST_MAC, NODE_IP6,
+    ethernet::ETHERTYPE_IPV6,
+    ipv6::{self, Extension, Ipv6},
+    ndp::{self, Ndp, NdpOption},
 };
 
 pub(super) fn packet() -> impl Strategy<Value = Body> {

@@ -1,11 +1,11 @@
 //! Strategies for link-layer headers: MACs, VLAN tags and EtherTypes.
 
-use neighsteer_common::frame::OuterTag;
+use neighsteer_common::{frame::OuterTag, ids::Mac};
 use proptest::{collection::vec, prelude::*};
 
 use crate::frames::{
-    BRIDGE_MAC, BROADCAST, EthernetFrame, Framing, HOST_MAC, Mac, Tag, ZERO_MAC,
-    ethernet::{self, Snap},
+    BRIDGE_MAC, BROADCAST, HOST_MAC, ZERO_MAC,
+    ethernet::{self, EthernetFrame, Framing, Snap, Tag},
     ndp,
 };
 

@@ -10,10 +10,12 @@ mod link;
 
 use std::{fmt, net::IpAddr};
 
-use neighsteer_common::{frame::OuterTag, node_addresses::NodeAddresses, policy::Policy};
+use neighsteer_common::{frame::OuterTag, ids::Mac, node_addresses::NodeAddresses, policy::Policy};
 use proptest::{collection::vec, prelude::*, sample::Index};
 
-use crate::frames::{BRIDGE_MAC, EthernetFrame, HOST_IP, HOST_IP6, Mac, NODE_IP, NODE_IP6, hex};
+use crate::frames::{
+    BRIDGE_MAC, HOST_IP, HOST_IP6, NODE_IP, NODE_IP6, ethernet::EthernetFrame, hex,
+};
 
 /// The inputs for a single classifier call.
 #[derive(Clone, PartialEq, Eq)]

@@ -13,13 +13,14 @@ use std::{
 };
 
 use common::{TIMEOUT, write};
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::steering::plan::COOKIE;
 use serde_json::Value;
 
 use self::{image::Pod, machine::Machine};
 use crate::{
     demo::Progress,
-    frames::{Mac, arp_reply},
+    frames::arp_reply,
     lab::{BRIDGE, BRIDGE_MAC, Lab, LabError, NODE_IPV4, Result, wait_until},
     stream::during_stream,
 };

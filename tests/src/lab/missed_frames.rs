@@ -2,12 +2,15 @@
 
 use std::net::IpAddr;
 
-use super::Lab;
-use super::command::run;
-use super::daemon::Daemon;
-use super::error::Result;
-use super::network::{BRIDGE, Network};
-use crate::frames::Mac;
+use neighsteer_common::ids::Mac;
+
+use super::{
+    Lab,
+    command::run,
+    daemon::Daemon,
+    error::Result,
+    network::{BRIDGE, Network},
+};
 
 const COOKIE: &str = "cookie=0x6d697373";
 const MULTICAST: &str = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00";

@@ -1,14 +1,18 @@
 //! Limits the requests that healing may add to the node's own. The budget is tight for an address
 //! that has always had one working MAC, and only a rate for any other.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 
-use super::excuse::Limit;
-use super::history::{Address, Agent, History, Reply, Step};
-use super::hosts::Hosts;
-use super::sent::{Content, Sent};
+use super::{
+    excuse::Limit,
+    history::{Address, Agent, History, Reply, Step},
+    hosts::Hosts,
+    sent::{Content, Sent},
+};
 
 /// A healthy next hop gets a probe every 10 s, less the jitter of the agent and of the lab.
 const NEXT_HOP_PERIOD: Duration = Duration::from_millis(8_500);
@@ -184,10 +188,13 @@ impl Account {
 
 #[cfg(test)]
 mod tests {
+    use neighsteer_common::ids::Mac;
+
     use super::*;
-    use crate::frames::{BROADCAST, Mac};
-    use crate::twins::history::Host;
-    use crate::twins::packets::AddressPlan;
+    use crate::{
+        frames::BROADCAST,
+        twins::{history::Host, packets::AddressPlan},
+    };
 
     const UNANSWERED: Content = Content::Packet { answered_by: None };
 

@@ -20,21 +20,23 @@
 //! * Unanswered pings raise an incident within 10 s. The exception is a next hop that dies silently
 //!   before any remote address has answered, which looks like blocked egress.
 
-use std::fmt;
-use std::ops::AddAssign;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::{
+    fmt,
+    ops::AddAssign,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result};
+use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
-use super::faults::{Fault, Faults};
-use super::history::{
-    Address, AgentStep, DEFAULT_UDNS, HOST_NETWORK, History, Networks, SOURCE, Step,
+use super::{
+    faults::{Fault, Faults},
+    history::{Address, AgentStep, DEFAULT_UDNS, HOST_NETWORK, History, Networks, SOURCE, Step},
+    node::Node,
+    record::Observation,
 };
-use super::node::Node;
-use super::record::Observation;
-use crate::frames::Mac;
 use crate::lab::Network;
 
 /// Persistent packet loss must be reported as an incident within this time.

@@ -11,10 +11,12 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use neighsteer_common::ids::Mac;
 
-use super::history::{Address, is_follower};
-use super::record::Observation;
-use crate::frames::Mac;
+use super::{
+    history::{Address, is_follower},
+    record::Observation,
+};
 
 /// A known reason for the node to lose packets or send extra ARP/NDP requests with the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum as _;
+use neighsteer_common::ids::Mac;
 
 use super::history::{Address, History, Host, MacKind, Owner, Refusal, Step};
-use crate::frames::Mac;
 
 /// The pseudo-host that answers on behalf of all others when the history uses a fabric.
 pub(super) const FABRIC: Host = Host(9);

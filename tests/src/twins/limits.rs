@@ -8,18 +8,23 @@
 //! `with` is the lab with the agent, and `without` is the baseline lab. A stray frame claims an
 //! address that its sender does not own. docs/contributing/architecture.md defines the other terms.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use super::excuse::{Excuse, Limit, PingComparison};
-use super::history::{
-    Address, Agent, AgentStep, FrameKind, HOST_NETWORK, History, Host, MAX_BUFFERED, MAX_UDNS,
-    MacKind, SOURCE, Step, is_follower,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
-use super::hosts::Hosts;
-use super::pods::RETRY;
-use super::record::Observation;
-use crate::frames::Mac;
+
+use neighsteer_common::ids::Mac;
+
+use super::{
+    excuse::{Excuse, Limit, PingComparison},
+    history::{
+        Address, Agent, AgentStep, FrameKind, HOST_NETWORK, History, Host, MAX_BUFFERED, MAX_UDNS,
+        MacKind, SOURCE, Step, is_follower,
+    },
+    hosts::Hosts,
+    pods::RETRY,
+    record::Observation,
+};
 
 /// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
 const MAX_HEALING_TIME: Duration = Duration::from_secs(3);

@@ -1,10 +1,12 @@
 //! Models OVN's meters as token buckets. Waiting for them to refill between steps keeps the results
 //! independent of timing.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
-use crate::control_plane::RATE;
+use crate::lab::COPP_RATE as RATE;
 
 /// Time for an empty bucket to refill.
 const FULL_REFILL_TIME: Duration = Duration::from_secs(1);

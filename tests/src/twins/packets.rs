@@ -9,14 +9,22 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::ValueEnum as _;
 use etherparse::{LinkSlice, NetSlice, SlicedPacket, TransportSlice};
+use neighsteer_common::ids::Mac;
 
-use super::history::{Address, FrameKind, Owner, Reply};
-use super::hosts::Hosts;
-use super::sent::{Content, Log};
-use crate::frames::ethernet::multicast_mac;
-use crate::frames::ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, solicited_node};
-use crate::frames::{Arp, BROADCAST, EthernetFrame, Mac, Ndp, arp};
-use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
+use super::{
+    history::{Address, FrameKind, Owner, Reply},
+    hosts::Hosts,
+    sent::{Content, Log},
+};
+use crate::{
+    frames::{
+        BROADCAST,
+        arp::{self, Arp},
+        ethernet::{EthernetFrame, multicast_mac},
+        ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, Ndp, solicited_node},
+    },
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6},
+};
 
 /// The targets of [`FrameKind::RequestForOther`]. No host has these addresses.
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
@@ -329,9 +337,13 @@ mod tests {
     use etherparse::PacketBuilder;
 
     use super::*;
-    use crate::frames::{arp_announcement, arp_reply, broadcast_arp_request};
-    use crate::twins::history::{History, Host, Step};
-    use crate::twins::hosts::FABRIC;
+    use crate::{
+        frames::{arp_announcement, arp_reply, broadcast_arp_request},
+        twins::{
+            history::{History, Host, Step},
+            hosts::FABRIC,
+        },
+    };
 
     const ADDRESS_PLAN: AddressPlan = AddressPlan { run: 0 };
     // The initial owners of `Gateway4` and `Peer4`.

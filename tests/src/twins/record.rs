@@ -3,14 +3,15 @@
 //!
 //! A *history* is a scripted sequence of network events, and a *row* is a router's MAC binding.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::time::Duration;
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use super::history::{Address, DEFAULT_UDNS, HOST_NETWORK, History, Step};
-use super::sent::Sent;
-use super::text::network_name;
-use crate::frames::Mac;
+use neighsteer_common::ids::Mac;
+
+use super::{
+    history::{Address, DEFAULT_UDNS, HOST_NETWORK, History, Step},
+    sent::Sent,
+    text::network_name,
+};
 
 /// The observations for every step in a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,12 +1,16 @@
 //! Logs the frames that the node sends for the simulated hosts' addresses, and what came back. The
 //! judge tells the agent's probes from other requests by this log.
 
-use std::mem;
-use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::{
+    mem,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use neighsteer_common::ids::Mac;
 
 use super::history::Address;
-use crate::frames::{BROADCAST, Mac};
+use crate::frames::BROADCAST;
 
 /// A frame from the node.
 #[derive(Debug, Clone, PartialEq, Eq)]

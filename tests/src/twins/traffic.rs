@@ -8,12 +8,14 @@ use etherparse::{
     IcmpEchoHeader, Icmpv4Type, Icmpv6Type, IpHeaders, NetSlice, PacketBuilder, PacketBuilderStep,
     SlicedPacket, TransportSlice, icmpv4, icmpv6,
 };
+use neighsteer_common::ids::Mac;
 
-use super::history::{Address, Host, Refusal};
-use super::hosts::Hosts;
-use super::packets::AddressPlan;
-use super::sent::{Content, Log};
-use crate::frames::Mac;
+use super::{
+    history::{Address, Host, Refusal},
+    hosts::Hosts,
+    packets::AddressPlan,
+    sent::{Content, Log},
+};
 use crate::lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6};
 
 /// The TTL or hop limit of the hosts' packets.

@@ -7,13 +7,16 @@ use etherparse::{EtherType, Icmpv6Slice, Ipv6ExtensionSlice, LaxNetSlice, LaxSli
 use neighsteer_common::{
     classify::classify,
     frame::Bytes,
+    ids::Mac,
     verdict::{Kind, Notes, Verdict},
 };
 use neighsteer_tests::{
     corpus,
     frames::{
-        BRIDGE_MAC, EthernetFrame, Extension, HOST_IP6, HOST_MAC, Mac, NODE_IP6, Ndp, NdpOption,
-        Tag, ipv6, ndp,
+        BRIDGE_MAC, HOST_IP6, HOST_MAC, NODE_IP6,
+        ethernet::{EthernetFrame, Tag},
+        ipv6::{self, Extension},
+        ndp::{self, Ndp, NdpOption},
     },
     generate,
 };

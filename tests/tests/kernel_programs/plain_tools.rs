@@ -3,8 +3,9 @@
 
 use std::{path::Path, time::Duration};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{HOST_IP6, HOST_MAC, Ipv6, Mac, NODE_IP6, Ndp},
+    frames::{HOST_IP6, HOST_MAC, NODE_IP6, ipv6::Ipv6, ndp::Ndp},
     kernel,
     lab::wait_until,
 };

@@ -6,7 +6,10 @@ use std::{
     os::fd::{AsRawFd as _, OwnedFd},
 };
 
-use neighsteer_common::check::{Check, Validate};
+use neighsteer_common::{
+    check::{Check, Validate},
+    ids::Mac,
+};
 use neighsteer_datapath::{
     attach::attach,
     detach::detach,
@@ -15,7 +18,7 @@ use neighsteer_datapath::{
     read::Checks,
 };
 use neighsteer_tests::{
-    frames::{HOST_IP6, HOST_MAC, Ipv6, Mac, NODE_IP6, Ndp},
+    frames::{HOST_IP6, HOST_MAC, NODE_IP6, ipv6::Ipv6, ndp::Ndp},
     vm,
 };
 use nix::{

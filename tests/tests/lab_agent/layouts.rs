@@ -6,9 +6,10 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
-    frames::{Arp, Mac, Tag, arp_announcement},
+    frames::{arp::Arp, arp_announcement, ethernet::Tag},
     lab::{
         BOND_MEMBERS, BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
         EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network,

@@ -3,10 +3,10 @@
 
 use std::{fs, net::Ipv4Addr, time::Duration};
 
-use neighsteer_common::abi;
+use neighsteer_common::{abi, ids::Mac};
 use neighsteer_datapath::pins::Pins;
 use neighsteer_tests::{
-    frames::{Mac, arp_reply},
+    frames::arp_reply,
     lab::{BRIDGE, BRIDGE_MAC, FlowSet, Lab, NODE_IPV4},
     stream::during_stream,
 };

@@ -3,9 +3,10 @@
 
 use std::{fs, net::Ipv4Addr, path::Path, process::Command};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_datapath::packet::PacketSocket;
 use neighsteer_tests::{
-    frames::{Mac, Ndp, arp_reply},
+    frames::{arp_reply, ndp::Ndp},
     lab::binary,
     tools::run_checked,
 };

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     browser::Browser,
-    frames::{Mac, arp_announcement, neighbor_solicitation, unsolicited_advertisement},
+    frames::{arp_announcement, neighbor_solicitation, unsolicited_advertisement},
     lab::{Daemon, GATEWAY_IPV4, Lab, Network, wait_until},
     monitoring::http_get,
 };

@@ -14,11 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     browser::Browser,
     control_plane,
     exit_code::EXIT_FAULT,
-    frames::{Mac, arp_announcement, broadcast_arp_request, neighbor_solicitation},
+    frames::{arp_announcement, broadcast_arp_request, neighbor_solicitation},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
         NODE_IPV4, NODE_IPV6, Release, wait_until,

@@ -7,13 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::{
     base::time::Millis,
     fixtures::{LinuxEntry, LinuxFrame},
 };
 use neighsteer_tests::{
     failovers::{Client, INTERFACE, Machine, on_link},
-    frames::{self, Mac},
+    frames,
     lab::{Lab, PeerNode},
     rig::eventually,
     tools::run_checked,

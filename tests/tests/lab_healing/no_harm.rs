@@ -8,7 +8,10 @@ use std::{
 
 use neighsteer_tests::{
     failovers::{Client, Failover, INTERFACE, Kind, Machine, PACE, Tap},
-    frames::{Ndp, ethernet::multicast_mac, ndp::ALL_NODES},
+    frames::{
+        ethernet::multicast_mac,
+        ndp::{ALL_NODES, Ndp},
+    },
     healing::{MAX_OUTAGE, status},
     lab::{AgentProcess, BRIDGE, Daemon, EXTERNAL_INTERFACE, Lab, Network},
     rig::{Rig, TIMEOUT, eventually},

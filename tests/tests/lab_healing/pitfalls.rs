@@ -8,9 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     failovers::Tap,
-    frames::Mac,
     healing::{self, OTHER_MAC, assert_recovered, routed_streams, status},
     lab::{BRIDGE, BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network},
     responder::reply,

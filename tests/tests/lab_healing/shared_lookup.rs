@@ -5,8 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, broadcast_arp_request},
+    frames::broadcast_arp_request,
     healing::{OTHER_MAC, assert_recovered},
     lab::{Lab, NODE_IPV4, Network, PeerNode},
     rig::{Rig, eventually, now_ms},

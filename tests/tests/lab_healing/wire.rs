@@ -11,9 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_datapath::packet::PacketSocket;
 use neighsteer_tests::{
-    frames::Mac,
     lab::{EXTERNAL_INTERFACE, Network},
     responder::reply,
     rig::{Rig, is_request},

@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, arp_reply, broadcast_arp_request},
+    frames::{arp_announcement, arp_reply, broadcast_arp_request},
     lab::{
         AgentProcess, BRIDGE_MAC, Builder, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
         Network, wait_until,

@@ -7,8 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, arp_reply, broadcast_arp_request},
+    frames::{arp_reply, broadcast_arp_request},
     lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, OvnVersion},
 };
 use nix::sys::signal::Signal;

@@ -3,9 +3,9 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     control_plane,
-    frames::Mac,
     lab::{FlowSet, GATEWAY_IPV4, Lab, Network},
 };
 

@@ -9,8 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, arp_reply, broadcast_arp_request},
+    frames::{arp_announcement, arp_reply, broadcast_arp_request},
     lab::{
         BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode,
         wait_until,

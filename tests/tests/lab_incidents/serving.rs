@@ -5,10 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_UNKNOWN},
     failovers::{Client, Machine, PACE, Server},
-    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    frames::{arp_announcement, unsolicited_advertisement},
     lab::{
         AgentProcess, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
         Network,

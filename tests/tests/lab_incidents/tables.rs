@@ -5,9 +5,10 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::EXIT_OK,
-    frames::{Mac, arp_announcement},
+    frames::arp_announcement,
     lab::{FlowSet, Lab, Network, wait_until},
 };
 

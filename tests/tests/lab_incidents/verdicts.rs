@@ -7,9 +7,10 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     exit_code::EXIT_FAULT,
-    frames::{Mac, arp_announcement, arp_reply, unsolicited_advertisement},
+    frames::{arp_announcement, arp_reply, unsolicited_advertisement},
     lab::{GATEWAY_IPV4, Lab, Network},
     stream::with_background_task,
 };

@@ -11,7 +11,7 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Arp, BROADCAST, arp_announcement, broadcast_arp_request},
+    frames::{BROADCAST, arp::Arp, arp_announcement, broadcast_arp_request},
     lab::{Lab, Network, OvnVersion, wait_until},
 };
 

@@ -10,8 +10,9 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Arp, Mac, broadcast_arp_request, neighbor_solicitation, unicast_solicitation},
+    frames::{arp::Arp, broadcast_arp_request, neighbor_solicitation, unicast_solicitation},
     lab::{
         BRIDGE, BRIDGE_MAC, Builder, Daemon, EXTERNAL_INTERFACE, Family, GATEWAY_IPV4,
         GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, Release,

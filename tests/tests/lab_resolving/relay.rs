@@ -15,7 +15,9 @@ use neighsteer_common::ids::Mac;
 use neighsteer_ovn::steering::plan::METERS;
 use neighsteer_tests::{
     control_plane,
-    frames::{Arp, BROADCAST, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement},
+    frames::{
+        BROADCAST, arp::Arp, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement,
+    },
     lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
 use serde_json::json;

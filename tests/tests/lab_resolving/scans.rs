@@ -67,7 +67,7 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
     );
     let lab = &rig.lab;
     // The lab started without a policy, so this adds the only one.
-    control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
+    control_plane::set_rate_limit(lab, neighsteer_tests::lab::COPP_RATE).unwrap();
     let before = policy_rows(lab);
 
     let agent =
@@ -147,7 +147,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     );
     let lab = &rig.lab;
     // The lab started without a policy, so this adds the only one.
-    control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
+    control_plane::set_rate_limit(lab, neighsteer_tests::lab::COPP_RATE).unwrap();
     let before = policy_rows(lab);
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
     command.env("NEIGHSTEER_SCAN_LIMIT", "true");

@@ -11,8 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::Mac,
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, OvnVersion,
         Release, wait_until,

@@ -6,9 +6,10 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use neighsteer_common::ids::Mac;
 use neighsteer_ovn::steering::plan::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    frames::{arp_announcement, unsolicited_advertisement},
     lab::{AgentProcess, BRIDGE, Builder, Daemon, Family, Lab, Network, Release, wait_until},
     tools::run_checked,
 };

@@ -13,7 +13,7 @@ use neighsteer_common::ids::Mac;
 use neighsteer_ovn::steering::plan::MAX_SERVICE_ADDRESSES;
 use neighsteer_tests::{
     frames::{
-        Arp, arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,
+        arp::Arp, arp_announcement, broadcast_arp_request, hex, neighbor_solicitation,
         unicast_solicitation,
     },
     lab::{

@@ -9,9 +9,10 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{
-        Arp, BROADCAST, Mac, arp_announcement, arp_reply, broadcast_arp_request,
+        BROADCAST, arp::Arp, arp_announcement, arp_reply, broadcast_arp_request,
         neighbor_advertisement, unsolicited_advertisement,
     },
     lab::{

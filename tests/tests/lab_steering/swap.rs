@@ -4,7 +4,7 @@
 use std::{thread, time::Duration};
 
 use neighsteer_tests::{
-    frames::{Arp, Tag},
+    frames::{arp::Arp, ethernet::Tag},
     lab::{
         AgentProcess, BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network, wait_until,
     },

@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    frames::{arp_announcement, unsolicited_advertisement},
     lab::{BRIDGE, Network},
 };
 

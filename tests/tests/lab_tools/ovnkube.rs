@@ -3,12 +3,13 @@
 //!
 //! "master" means the master branch of OVN-Kubernetes, which the lab simulates by default.
 
-use std::net::Ipv4Addr;
-use std::time::Duration;
+use std::{net::Ipv4Addr, time::Duration};
 
-use neighsteer_tests::frames::{Arp, BROADCAST, Tag};
-use neighsteer_tests::lab::{
-    BRIDGE, Family, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, OvnVersion, Release, wait_until,
+use neighsteer_tests::{
+    frames::{BROADCAST, arp::Arp, ethernet::Tag},
+    lab::{
+        BRIDGE, Family, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, OvnVersion, Release, wait_until,
+    },
 };
 
 const TIMEOUT: Duration = Duration::from_secs(90);

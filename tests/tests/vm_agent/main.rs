@@ -15,7 +15,7 @@ mod twins;
 use std::{fs, process::Command, time::Duration};
 
 use neighsteer_tests::{
-    frames::Ndp,
+    frames::ndp::Ndp,
     lab::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
         Lab, NODE_IPV6, Network, Release, binary, wait_until,

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::Mac,
     lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network},
     redirects::{Failovers, REMOTE},
 };

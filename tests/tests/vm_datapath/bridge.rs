@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 use neighsteer_common::{
     abi::Direction,
     check::Validate,
-    ids::OfPort,
+    ids::{Mac, OfPort},
     node_addresses::NodeAddresses,
     policy::Policy,
     verdict::{Decision, Kind},
@@ -32,9 +32,10 @@ use neighsteer_ovn::{
 };
 pub use neighsteer_tests::tools::{ip, run};
 use neighsteer_tests::{
-    frames::{Mac, NODE_IP, NODE_IP6},
+    frames::{NODE_IP, NODE_IP6},
+    kernel_switch::KernelSwitch,
     lab::wait_until,
-    vm::{self, KernelSwitch},
+    vm,
 };
 use nix::{
     mount::{MsFlags, mount},

@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer_common::verdict::{Decision, Kind};
+use neighsteer_common::{
+    ids::Mac,
+    verdict::{Decision, Kind},
+};
 use neighsteer_datapath::hook::Hook;
 use neighsteer_tests::{
     corpus::{self, Entry},
-    frames::{
-        HOST_IP, HOST_IP6, HOST_MAC, Mac, NODE_IP, NODE_IP6, arp_reply, neighbor_advertisement,
-    },
+    frames::{HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, arp_reply, neighbor_advertisement},
 };
 
 use crate::bridge::*;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use neighsteer_common::verdict::Decision;
 use neighsteer_datapath::hook::Hook;
 use neighsteer_tests::frames::{
-    Arp, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, Ndp, arp_announcement,
+    BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, arp::Arp, arp_announcement,
+    ndp::Ndp,
 };
 
 use crate::bridge::*;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use neighsteer_common::{check::Validate, verdict::Decision};
 use neighsteer_datapath::{attach::AttachOptions, hook::Hook};
-use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, Ndp};
+use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, NODE_IP6, ipv6::Ipv6, ndp::Ndp};
 
 use crate::bridge::*;
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use clap::{Arg, Command, CommandFactory as _, Parser as _};
+use neighsteer_contract::text::Text;
 use tokio::time::timeout;
 
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
     },
     args::{Args, is_kubernetes_name},
     line::CommandLine,
-    text::Text,
 };
 
 /// Passed as the first argument when `kubectl_complete-neighsteer` invokes the plugin.

@@ -11,7 +11,7 @@ mod clock;
 mod commands;
 mod complete;
 mod files;
-mod fleet;
+pub mod fleet;
 mod line;
 mod merge;
 mod node_health;
@@ -49,7 +49,10 @@ pub fn run(commit: Option<&str>) -> ExitCode {
         result
     });
     result.unwrap_or_else(|error| {
-        eprintln!("error: {}", text::Text::new(format!("{error:#}")));
+        eprintln!(
+            "error: {}",
+            neighsteer_contract::text::Text::new(format!("{error:#}"))
+        );
         ExitCode::from(2)
     })
 }

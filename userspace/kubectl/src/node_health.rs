@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use neighsteer_contract::{
     health::{Health, Item, Kind, Settings, TO_DO, cannot_listen, reload_refused},
     status::Status,
+    text::Text,
 };
 use serde::{Deserialize, de::IgnoredAny};
-
-use crate::text::Text;
 
 /// The causes for which `doctor` reports an error, because it sees the fault on the node itself.
 const ERROR_CAUSES: [&str; 4] = [

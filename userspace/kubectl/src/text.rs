@@ -2,11 +2,7 @@
 
 use std::fmt;
 
-use neighsteer_contract::words::first_names;
-pub(crate) use neighsteer_contract::{
-    text::Text,
-    words::{count, names as short_list},
-};
+use neighsteer_contract::words::{first_names, names as short_list};
 
 /// Joins all names if `is_wide` is set, as with `-o wide`, and otherwise only the first few.
 pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide: bool) -> String {

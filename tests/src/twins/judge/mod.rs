@@ -8,18 +8,22 @@
 //! A *history* is the list of steps that both labs run. An *excuse* is a limit together with the
 //! outage that it allows.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
 
-use super::budget::Budget;
-use super::control::Control;
-use super::excuse::{Excuse, Limit, PingComparison};
-use super::history::{Address, HOST_NETWORK, History, Step, is_follower};
-use super::limits::LimitTracker;
-use super::pods::{RETRY, TRIES};
-use super::record::{Observation, Record};
-use crate::control_plane::RATE;
+use super::{
+    budget::Budget,
+    control::Control,
+    excuse::{Excuse, Limit, PingComparison},
+    history::{Address, HOST_NETWORK, History, Step, is_follower},
+    limits::LimitTracker,
+    pods::{RETRY, TRIES},
+    record::{Observation, Record},
+};
+use crate::lab::COPP_RATE as RATE;
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
 /// second.

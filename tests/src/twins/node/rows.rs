@@ -1,16 +1,17 @@
 //! Reads, inserts and deletes a lab's `MAC_Binding` rows.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use anyhow::Result;
+use neighsteer_common::ids::Mac;
 use serde_json::json;
 
 use super::{Node, TIMEOUT};
-use crate::frames::Mac;
-use crate::lab::{Daemon, Network, wait_until};
-use crate::southbound::now;
-use crate::twins::history::{Address, Networks};
+use crate::{
+    lab::{Daemon, Network, wait_until},
+    southbound::now,
+    twins::history::{Address, Networks},
+};
 
 impl Node {
     /// All `MAC_Binding` rows, by port and address.

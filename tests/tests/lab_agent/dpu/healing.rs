@@ -1,7 +1,7 @@
 //! Tests that a DPU heals its gateway, although no eBPF program sees its traffic.
 
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::Mac,
     healing::{MAX_OUTAGE, OTHER_MAC, set_gateway_mac, status},
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Network},
     rig::now_ms,

@@ -10,11 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use neighsteer_common::ids::Mac;
 use neighsteer_datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_meter_refill,
     exit_code::{EXIT_ERROR, EXIT_FAULT},
-    frames::Mac,
     lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
     stream::with_background_task,

@@ -14,11 +14,13 @@ use std::{
 };
 
 use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_bridges};
-use neighsteer_common::ids::OfPort;
+use neighsteer_common::ids::{Mac, OfPort};
 use neighsteer_openflow::ids::Port;
 use neighsteer_tests::frames::{
-    Arp, BRIDGE_MAC, BROADCAST, EthernetFrame, HOST_IP, HOST_IP6, HOST_MAC, Mac, NODE_IP, NODE_IP6,
-    Ndp, Tag, ethernet::multicast_mac, ndp,
+    BRIDGE_MAC, BROADCAST, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6,
+    arp::Arp,
+    ethernet::{EthernetFrame, Tag, multicast_mac},
+    ndp::{self, Ndp},
 };
 
 /// How long to wait for the switch to process a frame.

@@ -18,12 +18,10 @@ use std::{
     ops::RangeInclusive,
 };
 
-use neighsteer_tests::{
-    frames::Mac,
-    lab::{
-        AgentProcess, BRIDGE, Builder, EXTERNAL_INTERFACE, Family, GATEWAY_MAC, Lab, Network,
-        OvnVersion, Release,
-    },
+use neighsteer_common::ids::Mac;
+use neighsteer_tests::lab::{
+    AgentProcess, BRIDGE, Builder, EXTERNAL_INTERFACE, Family, GATEWAY_MAC, Lab, Network,
+    OvnVersion, Release,
 };
 
 use crate::{

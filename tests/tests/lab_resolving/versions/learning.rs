@@ -8,7 +8,7 @@ use std::{
 use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     frames::{
-        Arp, arp_reply, broadcast_arp_request, neighbor_advertisement, neighbor_solicitation,
+        arp::Arp, arp_reply, broadcast_arp_request, neighbor_advertisement, neighbor_solicitation,
         unicast_solicitation,
     },
     lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion},

@@ -16,8 +16,9 @@ use std::{
 };
 
 use anyhow::ensure;
+use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
-    frames::{Mac, broadcast_arp_request},
+    frames::broadcast_arp_request,
     lab::{AgentProcess, BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
     redirects::{self, Failovers},
     rig::{Rig, TIMEOUT, eventually},

@@ -3,12 +3,12 @@
 use std::{io::Write, time::Duration};
 
 use futures_util::StreamExt as _;
+use neighsteer_contract::text::Text;
 use serde::Deserialize;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
 use super::{Api, Error, invalid_response, websocket::connection_lost};
-use crate::text::Text;
 
 // Channel numbers in the exec protocol.
 const STDOUT: u8 = 1;

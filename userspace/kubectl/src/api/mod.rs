@@ -12,13 +12,13 @@ use std::{error::Error as _, time::Duration};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use kube::{Client, client::Body};
-use neighsteer_contract::status::TOO_OLD;
+use neighsteer_contract::{status::TOO_OLD, text::Text};
 use neighsteer_kubeclient::{redact::redacted, tls::TlsRefusal};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::exec::{Container, Exit};
-use crate::{args::ClusterAccess, text::Text};
+use crate::args::ClusterAccess;
 
 /// Number of objects to request per page.
 const PAGE_SIZE: &str = "100";

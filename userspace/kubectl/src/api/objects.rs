@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::text::Text;
 use serde::Deserialize;
-
-use crate::text::Text;
 
 pub(crate) const NODES: &str = "/api/v1/nodes";
 pub(crate) const SERVICES: &str = "/api/v1/services";

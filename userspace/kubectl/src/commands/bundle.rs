@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use neighsteer_contract::text::Text;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
@@ -15,13 +16,12 @@ use crate::{
     api::Error,
     args::is_kubernetes_name,
     clock::now_ms,
-    fleet::{Agent, Fleet},
+    fleet::{Fleet, agents::Agent},
     merge::{
         Coverage,
         bundle::{BundleReport, SavedBundle, validate_archive},
     },
     output,
-    text::Text,
 };
 
 /// Per-node download limit.

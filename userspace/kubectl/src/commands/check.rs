@@ -7,7 +7,7 @@ use neighsteer_contract::{
 
 use crate::{
     api::Error,
-    fleet::{Agent, Fleet},
+    fleet::{Fleet, agents::Agent},
     merge::{
         Coverage,
         check::{CheckReport, NodeCheck},

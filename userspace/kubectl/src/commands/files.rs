@@ -12,13 +12,16 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use neighsteer_bundles::{error::Error, input::Input, plain_files::PlainFiles};
+use neighsteer_contract::{
+    text::Text,
+    words::{count, names as short_list},
+};
 
 use crate::{
     args::{Args, Format},
     files::{CollectedData, Collector, Node},
     merge::files::FilesReport,
     output::print,
-    text::{Text, count, short_list},
 };
 
 /// Maximum number of paths listed in a warning, unless `-o wide` is used.

@@ -19,7 +19,11 @@ use crate::{
     api::{Api, Error},
     args::{self, Args, Command},
     clock::now_ms,
-    fleet::{Agent, Fleet, agents, port_forward_or_exec},
+    fleet::{
+        Fleet,
+        agents::{self, Agent},
+        port_forward_or_exec,
+    },
     merge::{
         Coverage, Report, audit::AuditReport, bindings::BindingsReport, caveats,
         doctor::DoctorReport, incidents, pause::PauseReport,

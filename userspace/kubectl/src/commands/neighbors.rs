@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use neighsteer_contract::{
     lists::List,
     neighbors::{AddressOrMac, Neighbor},
+    text::Text,
 };
 
 use crate::{
@@ -14,13 +15,12 @@ use crate::{
         objects::{EGRESS_IPS, NODES, SERVICES},
     },
     clock::now_ms,
-    fleet::{Agent, Fleet, port_forward_or_exec},
+    fleet::{Fleet, agents::Agent, port_forward_or_exec},
     merge::{
         Coverage, caveats,
         neighbors::{Merger, NeighborsReport},
         owners::Owners,
     },
-    text::Text,
 };
 
 /// Maximum number of addresses to compare for one MAC. Each address costs a command on every node.

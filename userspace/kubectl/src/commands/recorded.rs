@@ -18,7 +18,9 @@ use neighsteer_contract::{
     incidents::Incidents,
     lists::List,
     neighbors::{AddressOrMac, Neighbor},
+    text::Text,
     why as contract,
+    words::names as short_list,
 };
 use serde::de::DeserializeOwned;
 
@@ -38,7 +40,7 @@ use crate::{
     },
     node_health::StatusAnswer,
     output::print,
-    text::{Text, age, full_list, short_list},
+    text::{age, full_list},
 };
 
 /// The exit code of a command that has failed.

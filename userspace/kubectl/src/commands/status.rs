@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use neighsteer_contract::status::is_too_old;
+use neighsteer_contract::{status::is_too_old, text::Text, words::names as short_list};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     api::Error,
-    fleet::{Agent, Fleet, port_forward_or_exec},
+    fleet::{Fleet, agents::Agent, port_forward_or_exec},
     merge::{
         Coverage, caveats,
         status::{NodeStatus, StatusReport},
     },
     node_health::StatusAnswer,
-    text::{Text, short_list},
 };
 
 /// The pause between attempts of `--wait` doubles up to this, since each one asks every node.

@@ -4,17 +4,20 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
-use neighsteer_contract::why as contract;
+use neighsteer_contract::{text::Text, why as contract};
 
 use crate::{
     api::{Api, Error, objects::Pod},
     args::{Selection, Why, is_kubernetes_name},
-    fleet::{Agent, Fleet, agents, port_forward_or_exec},
+    fleet::{
+        Fleet,
+        agents::{self, Agent},
+        port_forward_or_exec,
+    },
     merge::{
         Coverage,
         why::{PathDiagnosis, WhyReport},
     },
-    text::Text,
 };
 
 const DEFAULT_NETWORK: &str = "default";

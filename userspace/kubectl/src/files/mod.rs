@@ -24,6 +24,7 @@ use std::{
 use anyhow::ensure;
 use neighsteer_bundles::{error::Error, integrity::DAMAGE_ADVICE};
 use neighsteer_common::plain_file::text::{NotText, decoder};
+use neighsteer_contract::text::Text;
 use neighsteer_diagnosis::node_checks::Meters;
 use neighsteer_ovn::model::rows::monitored::Database;
 use neighsteer_ovsdb::file::{Contents, DatabaseFile, FileError, is_database};
@@ -34,7 +35,6 @@ use self::{
     paths::{SOS_COMMANDS, dumped_bridge, is_named_like_archive, is_named_like_database},
     text::LogSummary,
 };
-use crate::text::Text;
 
 /// Cap on the number of nodes and on every other collection. This is twice the node count
 /// Kubernetes supports.

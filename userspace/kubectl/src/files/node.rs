@@ -3,10 +3,13 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use neighsteer_contract::need::{NoEvidence, Observed};
+use neighsteer_contract::{
+    need::{NoEvidence, Observed},
+    text::Text,
+};
 
 use super::{northbound::Routers, southbound::Bindings};
-use crate::{node_health::Finding, text::Text};
+use crate::node_health::Finding;
 
 /// Maximum number of notes per node.
 const MAX_NOTES: usize = 20;

@@ -7,10 +7,9 @@ use std::{
 };
 
 use memchr::memmem::Finder;
+use neighsteer_contract::text::Text;
 use neighsteer_openflow::flow::Flow;
 use neighsteer_ovn::steering::plan::is_steering;
-
-use crate::text::Text;
 
 /// Lines longer than this are searched in chunks.
 const MAX_LINE_BYTES: u64 = 1 << 20;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
+use neighsteer_contract::{text::Text, words::names as short_list};
 
 use super::rollout::UnreadyPod;
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
         objects::{NODES, Object, Pod},
     },
     args::{Selection, is_kubernetes_name},
-    text::{Text, short_list},
 };
 
 /// Namespaces that OVN-Kubernetes runs in. We deliberately don't search the whole cluster, because

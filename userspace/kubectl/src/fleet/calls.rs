@@ -5,8 +5,11 @@ use std::io::{self, BufReader};
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
 
-use super::{Agent, Fleet};
-use crate::api::{Error, invalid_response};
+use super::Fleet;
+use crate::{
+    api::{Error, invalid_response},
+    fleet::agents::Agent,
+};
 
 /// Maximum size of a JSON response. This is ten times the status size for a node with 500 networks
 /// and 200 incidents.

@@ -1,7 +1,7 @@
 //! Queries agents concurrently, enforcing a per-node timeout and an overall deadline, and tracks
 //! which nodes failed to respond.
 
-pub(crate) mod agents;
+pub mod agents;
 mod calls;
 mod rollout;
 
@@ -13,14 +13,15 @@ use std::{
 
 use futures_util::{StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use neighsteer_contract::text::Text;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::{agents::Agent, calls::port_forward_or_exec};
+use self::agents::Agent;
+pub(crate) use self::calls::port_forward_or_exec;
 use crate::{
     api::{Api, Error},
     args::Selection,
     merge::Coverage,
-    text::Text,
 };
 
 /// The default deadline allows one per-node timeout for each round of parallel queries, and for at

@@ -1,13 +1,12 @@
 //! Finds the pods and DaemonSets that keep a rollout from being complete. The agents' answers
 //! cannot show these, because the old agent keeps the node while a new pod fails beside it.
 
+use neighsteer_contract::text::Text;
+
 use super::Fleet;
-use crate::{
-    api::{
-        Error, Query,
-        objects::{DaemonSet, Pod},
-    },
-    text::Text,
+use crate::api::{
+    Error, Query,
+    objects::{DaemonSet, Pod},
 };
 
 /// Where a DaemonSet's pod names its node before it is scheduled.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use neighsteer_contract::{
     audit::Audit,
     need::{Answer, Need},
+    text::Text,
 };
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, group_by_message, section, table};
-use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct AuditReport {

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer_contract::bindings::Bindings;
+use neighsteer_contract::{bindings::Bindings, text::Text};
 use serde::Serialize;
 
 use super::{Coverage, Report, section, table};
-use crate::text::{Text, names};
+use crate::text::names;
 
 /// Number of columns shown without `-o wide`.
 const DEFAULT_COLUMNS: usize = 9;

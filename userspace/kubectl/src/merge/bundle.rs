@@ -7,10 +7,10 @@ use std::{
 
 use flate2::read::MultiGzDecoder;
 use neighsteer_bundles::limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
+use neighsteer_contract::{text::Text, words::count};
 use serde::Serialize;
 
 use super::{Coverage, Report};
-use crate::text::{Text, count};
 
 /// Maximum size of a GNU long-name entry in bytes, since it is read entirely into memory.
 const MAX_LONG_NAME_BYTES: u64 = 4_096;

@@ -7,9 +7,9 @@ use neighsteer_contract::{
     lists::Count,
     neighbors::Neighbor,
     status::{Status, shared_lookup_warning},
+    text::Text,
+    words::count,
 };
-
-use crate::text::{Text, count};
 
 /// Returns caveats for a status response. These cover bundles without a list of problems, bridges
 /// without frame counters, mirror and shared lookup warnings, and objects excluded from the

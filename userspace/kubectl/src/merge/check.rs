@@ -10,6 +10,8 @@ use neighsteer_contract::{
     lists::Count,
     need::{Answer, Need},
     resubmits::{Limit, RESUBMIT_LIMIT},
+    text::Text,
+    words::count,
 };
 use serde::Serialize;
 
@@ -18,10 +20,7 @@ use super::{
     verdicts::{self, COLUMNS},
     without_agent,
 };
-use crate::{
-    node_health::StatusAnswer,
-    text::{Text, count},
-};
+use crate::node_health::StatusAnswer;
 
 /// Per-node cap, applied separately to errors and warnings.
 const MAX_FINDINGS: usize = 50;

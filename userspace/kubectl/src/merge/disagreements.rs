@@ -8,11 +8,15 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::{
+    text::Text,
+    words::{count, names as short_list},
+};
 use serde::Serialize;
 
 use crate::{
     files::{Node, northbound::Port, southbound::Binding},
-    text::{Text, count, names, short_list},
+    text::names,
 };
 
 /// Maximum number of MACs listed per address.

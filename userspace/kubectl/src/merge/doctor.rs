@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use neighsteer_contract::{
     doctor::{Check, Verdict},
     lists::List,
+    text::Text,
 };
 use serde::Serialize;
 
 use super::{Coverage, Report, group_by_message, section, table};
-use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct DoctorReport {

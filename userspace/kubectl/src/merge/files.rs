@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 use neighsteer_contract::{
     need::{Answer, Cost, Load, Need, NoEvidence},
     resubmits::{Limit, RESUBMIT_LIMIT},
+    text::Text,
+    words::count,
 };
 use serde::Serialize;
 
@@ -15,14 +17,11 @@ use super::{
     group_by_message, short_section, table,
     verdicts::{self, COLUMNS},
 };
-use crate::{
-    files::{
-        CollectedData, HostLog, Node,
-        northbound::{Port, Routers},
-        southbound::Bindings,
-        text::LogSummary,
-    },
-    text::{Text, count},
+use crate::files::{
+    CollectedData, HostLog, Node,
+    northbound::{Port, Routers},
+    southbound::Bindings,
+    text::LogSummary,
 };
 
 /// The resubmits for one router that receives and answers a request for the node's address.

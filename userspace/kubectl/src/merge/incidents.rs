@@ -6,11 +6,15 @@ use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
 };
 
-use neighsteer_contract::incidents::{self as contract, Incident};
+use neighsteer_contract::{
+    incidents::{self as contract, Incident},
+    text::Text,
+    words::count,
+};
 use serde::Serialize;
 
 use super::{Coverage, Report};
-use crate::text::{Text, age, count, names};
+use crate::text::{age, names};
 
 /// The causes under which a duplicate address can be reported, most specific first:
 /// - `node-address-taken`, by the node that owns the address;

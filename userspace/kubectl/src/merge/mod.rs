@@ -24,9 +24,10 @@ pub(crate) mod why;
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{Table, presets::NOTHING};
+use neighsteer_contract::{text::Text, words::count};
 use serde::Serialize;
 
-use crate::text::{Text, count, names};
+use crate::text::names;
 
 /// Maximum number of caveats kept per node.
 const MAX_CAVEATS: usize = 20;

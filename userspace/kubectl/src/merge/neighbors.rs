@@ -12,14 +12,18 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_contract::neighbors::{AddressOrMac, Neighbor, Role};
+use neighsteer_contract::{
+    neighbors::{AddressOrMac, Neighbor, Role},
+    text::Text,
+    words::count,
+};
 use serde::Serialize;
 
 use super::{
     Coverage, Report, group_by_message,
     owners::{Owner, Owners},
 };
-use crate::text::{Text, age, count, names};
+use crate::text::{age, names};
 
 /// Maximum tolerated clock skew. Frames timestamped further in the future are ignored when picking
 /// the latest one.

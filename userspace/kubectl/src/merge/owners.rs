@@ -7,13 +7,10 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_contract::neighbors::AddressOrMac;
+use neighsteer_contract::{neighbors::AddressOrMac, text::Text};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    api::objects::{EgressIp, Node, Service},
-    text::Text,
-};
+use crate::api::objects::{EgressIp, Node, Service};
 
 /// Maximum number of owners per kind for one address. The cap is needed because any tenant can put
 /// any address in a service.

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer_contract::pause::Pause;
+use neighsteer_contract::{pause::Pause, text::Text, words::count};
 use serde::Serialize;
 
 use super::{Coverage, Report, group_by_message};
-use crate::text::{Text, count};
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct PauseReport {

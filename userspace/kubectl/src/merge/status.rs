@@ -2,16 +2,17 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use neighsteer_contract::health::{Health, Level, WAIT_IGNORES_INCIDENTS};
+use neighsteer_contract::{
+    health::{Health, Level, WAIT_IGNORES_INCIDENTS},
+    text::Text,
+    words::names as short_list,
+};
 use serde::Serialize;
 
 use super::{
     Coverage, Report, cell, group_by_message, section, short_section, table, without_agent,
 };
-use crate::{
-    node_health::{NOT_CONVERGED, StatusAnswer, describe},
-    text::{Text, short_list},
-};
+use crate::node_health::{NOT_CONVERGED, StatusAnswer, describe};
 
 /// Number of columns shown without `-o wide`.
 const DEFAULT_COLUMNS: usize = 7;

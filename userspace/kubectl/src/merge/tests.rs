@@ -1,10 +1,9 @@
 //! Tests for merging incidents and neighbours across multiple nodes.
 
-use neighsteer_contract::neighbors::AddressOrMac;
+use neighsteer_contract::{neighbors::AddressOrMac, text::Text};
 use serde_json::{Value, from_value, json, to_value};
 
 use super::{Report as _, incidents, neighbors, owners::Owners};
-use crate::text::Text;
 
 const NOW_MS: i64 = 2;
 

@@ -10,10 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use neighsteer_contract::{
     need::{Answer, Need, Step},
     resubmits::RESUBMIT_LIMIT,
+    text::Text,
+    words::count,
 };
 
 use super::{cell, section};
-use crate::text::{Text, count, names};
+use crate::text::names;
 
 pub(super) const COLUMNS: [&str; 9] = [
     "NODE",

@@ -3,11 +3,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use neighsteer_contract::why::{self as contract, Outcome, Why};
+use neighsteer_contract::{
+    text::Text,
+    why::{self as contract, Outcome, Why},
+    words::count,
+};
 use serde::Serialize;
 
 use super::{Coverage, Report, group_by_message, section};
-use crate::text::{Text, count};
 
 /// Name of the step that probes the neighbour on the physical network.
 const PROBE_STEP: &str = "wire";

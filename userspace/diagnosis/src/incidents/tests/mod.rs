@@ -22,6 +22,7 @@ mod verdicts;
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
+use neighsteer_contract::neighbors::Record;
 use neighsteer_ovn::{
     base::time::{Millis, Now},
     fixtures::{Network, Node},
