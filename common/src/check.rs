@@ -76,7 +76,7 @@ impl Check {
 
     /// Returns the note that is set when this check fails.
     #[must_use]
-    pub const fn note(self) -> Notes {
+    pub(crate) const fn note(self) -> Notes {
         match self {
             Self::HopLimit => Notes::HOP_LIMIT_NOT_255,
             Self::Code => Notes::CODE_NOT_ZERO,

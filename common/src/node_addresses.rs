@@ -23,7 +23,7 @@ impl NodeAddresses {
         ipv6: [[0; 4]; Self::IPV6],
     };
     /// The maximum number of IPv6 addresses.
-    pub const IPV6: usize = 2;
+    pub(crate) const IPV6: usize = 2;
 
     /// Creates a set from the given addresses. Use 0.0.0.0 or `::` to leave a slot empty.
     #[must_use]
@@ -38,7 +38,7 @@ impl NodeAddresses {
     /// Whether no address is known.
     #[inline(always)]
     #[must_use]
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         let [[a, b, c, d], [e, f, g, h]] = self.ipv6;
         self.ipv4 | a | b | c | d | e | f | g | h == 0
     }

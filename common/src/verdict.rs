@@ -287,7 +287,7 @@ impl Notes {
     /// Returns 1 if the single-bit flag `note` is set, and 0 otherwise.
     #[inline(always)]
     #[must_use]
-    pub const fn bit(self, note: Self) -> u64 {
+    pub(crate) const fn bit(self, note: Self) -> u64 {
         (self.0 as u64) >> note.0.trailing_zeros() & 1
     }
 

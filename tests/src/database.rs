@@ -69,7 +69,7 @@ impl ServerBuilder {
     /// Makes the server the first member of a new cluster. Clustered servers keep a history of
     /// recent transactions.
     #[must_use]
-    pub fn clustered(mut self) -> Self {
+    pub(crate) fn clustered(mut self) -> Self {
         self.model = ServiceModel::FirstMember;
         self
     }
@@ -77,7 +77,7 @@ impl ServerBuilder {
     /// Joins the cluster that `member` belongs to. `database` is the name of the clustered
     /// database.
     #[must_use]
-    pub fn joining(mut self, member: &DatabaseServer, database: &str) -> Self {
+    pub(crate) fn joining(mut self, member: &DatabaseServer, database: &str) -> Self {
         self.model = ServiceModel::Joining {
             database: database.to_owned(),
             peer_socket: member.raft_socket(),
@@ -376,7 +376,7 @@ impl DatabaseServer {
     ///
     /// # Errors
     /// If the command fails or times out.
-    pub fn control(&self, arguments: &[&str]) -> Result<String, DatabaseError> {
+    pub(crate) fn control(&self, arguments: &[&str]) -> Result<String, DatabaseError> {
         let mut command = Command::new("ovs-appctl");
         command.arg("--timeout=20").arg("--target");
         command.arg(self.directory.path().join("ctl"));

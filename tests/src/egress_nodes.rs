@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Builds an EgressIP object that assigns `ip` to `node`.
-pub fn egress_ip_object(ip: IpAddr, node: &str) -> Value {
+pub(crate) fn egress_ip_object(ip: IpAddr, node: &str) -> Value {
     json!({
         "apiVersion": "k8s.ovn.org/v1",
         "kind": "EgressIP",

@@ -32,7 +32,7 @@ pub struct Gateway {
 
 /// Returns client options that monitor only the static bindings matching `condition`.
 #[must_use]
-pub fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
+pub(crate) fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
     let rows = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS).filter(condition);
     Options {
         transact_timeout: Duration::from_secs(60),

@@ -471,7 +471,7 @@ impl LockHolder {
 
     /// Requests the lock. `method` is either `lock` to queue for it or `steal` to take it
     /// immediately.
-    pub fn for_lab(lab: &Lab, method: &str) -> Self {
+    pub(crate) fn for_lab(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")
             .args([method, &lab.southbound_remote()])

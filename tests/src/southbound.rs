@@ -24,7 +24,7 @@ pub const NEIGHBOUR_MAC: &str = "02:00:00:00:00:01";
 
 /// Returns client options that monitor only the bindings matching `condition`.
 #[must_use]
-pub fn options(remote: Remote, condition: MonitorCondition) -> Options {
+pub(crate) fn options(remote: Remote, condition: MonitorCondition) -> Options {
     let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS).filter(condition);
     Options {
         transact_timeout: Duration::from_secs(300),
@@ -43,7 +43,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// If no server sends a snapshot.
-pub async fn wait_for_snapshot(monitor: &mut Monitor) -> anyhow::Result<usize> {
+pub(crate) async fn wait_for_snapshot(monitor: &mut Monitor) -> anyhow::Result<usize> {
     let mut last_error = None;
     let snapshot = timeout(TIMEOUT, async {
         loop {

@@ -284,7 +284,7 @@ impl MovingHost {
     ///
     /// # Errors
     /// If the lab fails.
-    pub fn change_mac(&mut self, limit: Duration) -> Result<Vec<Option<Duration>>> {
+    pub(crate) fn change_mac(&mut self, limit: Duration) -> Result<Vec<Option<Duration>>> {
         let Mac(mut octets) = self.peer.mac();
         octets[4] = octets[4].wrapping_add(1);
         self.peer.set_mac(Mac(octets))?;

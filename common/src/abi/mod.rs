@@ -60,7 +60,7 @@ pub const XDP_INGRESS: &str = "xdp_ingress";
 pub const COUNTERS_MAX_ENTRIES: usize = 512;
 /// The maximum number of keys in `COUNTERS` that one interface can have in each direction.
 /// `Kind::NotNeighbour` is never counted.
-pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
+pub(crate) const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
 /// Capacity of `CHECKS`, in pairs of interface and direction.
 pub const CHECKS_MAX_ENTRIES: usize = 64;
 /// Name of the ring buffer of [`FrameEvent`]s.

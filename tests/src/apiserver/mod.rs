@@ -30,7 +30,8 @@ use tokio_rustls::TlsAcceptor;
 
 pub use cluster::{Cluster, Permission};
 pub use exec::Exec;
-pub use state::{Fault, RecordedRequest, Verb};
+pub(crate) use state::RecordedRequest;
+pub use state::{Fault, Verb};
 use state::{Shared, State};
 pub use store::{EGRESS_IPS, NODES, UPLINK_STATES};
 
@@ -96,7 +97,7 @@ impl ApiServer {
 
     /// Returns the address on which the server listens.
     #[must_use]
-    pub const fn address(&self) -> SocketAddr {
+    pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 
@@ -104,7 +105,7 @@ impl ApiServer {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn write_account(&self, account_dir: &Path) -> io::Result<()> {
+    pub(crate) fn write_account(&self, account_dir: &Path) -> io::Result<()> {
         fs::create_dir_all(account_dir)?;
         fs::copy(self.path("token"), account_dir.join("token"))?;
         fs::copy(self.path("ca.pem"), account_dir.join("ca.crt"))?;
@@ -167,7 +168,7 @@ impl ApiServer {
     }
 
     /// Routes all subsequent requests to `cluster`.
-    pub fn serve_cluster(&self, cluster: Cluster) {
+    pub(crate) fn serve_cluster(&self, cluster: Cluster) {
         self.update_state(|state| state.cluster = Some(Arc::new(cluster)));
     }
 

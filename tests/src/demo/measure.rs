@@ -25,7 +25,7 @@ use crate::{
 
 /// Number of frames sent to measure the cost of new neighbours. This is enough to use a measurable
 /// amount of CPU time with or without steering.
-pub const FRAMES: u8 = 50;
+pub(crate) const FRAMES: u8 = 50;
 /// Interval between frames. At 100 UDNs, this leaves ovn-controller time to write all rows for a
 /// fanned-out frame.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);

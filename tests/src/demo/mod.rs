@@ -16,13 +16,11 @@ use std::time::Duration;
 use crate::lab::{Lab, LabError, Network, OvnVersion, Release, Result};
 
 pub use self::agent::wait_until_steered;
-pub use self::measure::TraceSummary;
 pub use self::measure::{
-    Addresses, FRAMES, NewNeighbourResults, measure_known_neighbours, measure_new_neighbours,
-    trace_arp_reply, wait_until_idle,
+    Addresses, measure_known_neighbours, measure_new_neighbours, trace_arp_reply, wait_until_idle,
 };
 pub use self::progress::{Progress, report_activity};
-pub use self::report::{FirstPing, PhaseResults, Report};
+pub(crate) use self::report::{FirstPing, PhaseResults, Report};
 
 /// Timeout for the agent to exit.
 const AGENT_EXIT_TIMEOUT: Duration = Duration::from_secs(30);

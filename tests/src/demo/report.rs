@@ -14,54 +14,54 @@ const RESUBMIT_LIMIT: usize = 4096;
 
 /// The result of a single ping to an unresolved host.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct FirstPing {
+pub(crate) struct FirstPing {
     /// Round-trip time in milliseconds, or `None` if there was no reply.
-    pub round_trip_ms: Option<f64>,
+    pub(crate) round_trip_ms: Option<f64>,
 }
 
 /// Results for one flow configuration (fan-out or steered).
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct PhaseResults {
+pub(crate) struct PhaseResults {
     /// A unicast ARP reply.
-    pub arp_reply: TraceSummary,
+    pub(crate) arp_reply: TraceSummary,
     /// A unicast Neighbor Advertisement.
-    pub advertisement: TraceSummary,
+    pub(crate) advertisement: TraceSummary,
     /// ovs-vswitchd CPU time per 1,000 ARP replies, each from a new neighbour.
-    pub vswitchd_cpu_seconds_per_1000_frames: f64,
+    pub(crate) vswitchd_cpu_seconds_per_1000_frames: f64,
     /// How many of the 50 new neighbours were learnt by at least one gateway router.
-    pub neighbours_known: usize,
+    pub(crate) neighbours_known: usize,
     /// Number of gateway routers that can reach a new neighbour, using either their own row or the
     /// shared lookup.
-    pub routers_with_binding: usize,
+    pub(crate) routers_with_binding: usize,
     /// Replies to one broadcast request for the node's address.
-    pub replies_to_who_has: usize,
+    pub(crate) replies_to_who_has: usize,
     /// Results for simultaneous connections.
     #[serde(rename = "together")]
-    pub simultaneous: SimultaneousConnections,
+    pub(crate) simultaneous: SimultaneousConnections,
     /// Time until new connections succeed after a host silently changes its MAC, or `None` if it
     /// exceeds 10 s.
-    pub stale_mac_seconds: Option<f64>,
+    pub(crate) stale_mac_seconds: Option<f64>,
     /// First IPv4 ping from the last UDN's pod.
-    pub ping_ipv4: FirstPing,
+    pub(crate) ping_ipv4: FirstPing,
     /// First IPv6 ping from the last UDN's pod.
-    pub ping_ipv6: FirstPing,
+    pub(crate) ping_ipv6: FirstPing,
 }
 
 /// The complete results of a demo run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
     /// Number of primary UDNs, excluding the default network.
-    pub udns: u16,
+    pub(crate) udns: u16,
     /// The versions of OVN and Open vSwitch.
-    pub versions: Versions,
+    pub(crate) versions: Versions,
     /// The OVN-Kubernetes release that the lab's bridge was modelled on.
-    pub ovnkube: String,
+    pub(crate) ovnkube: String,
     /// Results without the agent, when the legacy flows fan each frame out to every router.
-    pub legacy: PhaseResults,
+    pub(crate) legacy: PhaseResults,
     /// Results with steering and mirroring.
-    pub steered: PhaseResults,
+    pub(crate) steered: PhaseResults,
     /// The agent's resident memory at the end.
-    pub agent_resident_bytes: u64,
+    pub(crate) agent_resident_bytes: u64,
 }
 
 impl Report {

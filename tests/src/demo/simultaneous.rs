@@ -15,25 +15,25 @@ use crate::lab::{GATEWAY_IPV4, Lab, Network, Result, TCP_RETRY};
 /// size.
 pub const UDNS: u16 = 7;
 /// Number of connections that each pod opens.
-pub const CONNECTIONS_PER_POD: usize = 2;
+pub(crate) const CONNECTIONS_PER_POD: usize = 2;
 /// How long a connection may take.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Aggregate results for connections to several new neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct SimultaneousConnections {
+pub(crate) struct SimultaneousConnections {
     /// The number of connections.
-    pub connections: usize,
+    pub(crate) connections: usize,
     /// Number of connections that needed a TCP retransmission or timed out.
-    pub retried: usize,
+    pub(crate) retried: usize,
     /// Median response time in milliseconds, or `None` if most connections timed out.
-    pub median_ms: Option<f64>,
+    pub(crate) median_ms: Option<f64>,
     /// Number of ARP requests that the node sent for these neighbours.
-    pub requests: usize,
+    pub(crate) requests: usize,
 }
 
 /// Returns the participating networks on a node with `udns` UDNs.
-pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
+pub(crate) fn networks(udns: u16) -> impl Iterator<Item = Network> {
     (1..=udns.min(UDNS)).map(Network)
 }
 

@@ -71,7 +71,7 @@ impl Machine {
     }
 
     /// Makes later claims use a second MAC, from which no IP packet comes, as with VRRP.
-    pub fn add_virtual_mac(&mut self) {
+    pub(crate) fn add_virtual_mac(&mut self) {
         let mac = Mac([0, 0, 0x5e, 0, 1, self.number]);
         self.ip(&format!(
             "link add link {INTERFACE} name {VIRTUAL_INTERFACE} address {mac} up type macvlan mode bridge\n{}",
@@ -81,7 +81,7 @@ impl Machine {
     }
 
     /// Leaves the machine with only a link-local IPv6 address on the segment.
-    pub fn remove_global_ipv6(&self) {
+    pub(crate) fn remove_global_ipv6(&self) {
         self.ip(&format!(
             "addr del {}/64 dev {INTERFACE}\nroute add {NODE_IPV6} dev {INTERFACE}\n",
             self.peer.ipv6()
@@ -99,12 +99,12 @@ impl Machine {
     }
 
     /// Adds addresses that lie behind the machine.
-    pub fn add_remote(&self, addresses: &[IpAddr]) {
+    pub(crate) fn add_remote(&self, addresses: &[IpAddr]) {
         self.ip(&address_commands("add", addresses, "lo"));
     }
 
     /// Removes addresses that lie behind the machine. A router then has no route to them.
-    pub fn remove_remote(&self, addresses: &[IpAddr]) {
+    pub(crate) fn remove_remote(&self, addresses: &[IpAddr]) {
         self.ip(&address_commands("del", addresses, "lo"));
     }
 

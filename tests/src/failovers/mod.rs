@@ -14,7 +14,7 @@ use std::{
 pub use self::{
     machine::{INTERFACE, Machine},
     tap::Tap,
-    traffic::{Answer, Client, PACE, Server},
+    traffic::{Client, PACE, Server},
 };
 use crate::{
     healing::{MAX_OUTAGE, status},
@@ -58,7 +58,7 @@ pub enum Kind {
 
 impl Kind {
     /// Returns the longest acceptable outage.
-    pub fn limit(self) -> Duration {
+    pub(crate) fn limit(self) -> Duration {
         match self {
             Self::VirtualMac | Self::OtherTraffic => MAX_HIDDEN_OUTAGE,
             _ => MAX_OUTAGE,

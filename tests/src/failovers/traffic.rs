@@ -111,7 +111,7 @@ impl Server {
     }
 
     /// Sets whether the server takes UDP queries without answering them.
-    pub fn set_hung(&self, is_hung: bool) {
+    pub(crate) fn set_hung(&self, is_hung: bool) {
         self.is_hung.store(is_hung, Ordering::Relaxed);
     }
 }
@@ -160,7 +160,7 @@ impl Client {
     }
 
     /// Like [`Client::queries`], from the address `source`.
-    pub fn queries_from(
+    pub(crate) fn queries_from(
         namespace: &Namespace,
         source: IpAddr,
         addresses: &[IpAddr],
@@ -188,7 +188,7 @@ impl Client {
     }
 
     /// Opens a new TCP connection to `address` once per [`PACE`].
-    pub fn connections(namespace: &Namespace, address: IpAddr) -> Self {
+    pub(crate) fn connections(namespace: &Namespace, address: IpAddr) -> Self {
         Self::start(namespace, PACE, move |record, _| {
             let mut signature = [0];
             let result = TcpStream::connect_timeout(&(address, PORT).into(), PACE).and_then(
@@ -234,7 +234,7 @@ impl Client {
 
     /// Returns how many UDP queries to `address` since `start` have no answer. Late answers count,
     /// so that a busy machine does not look like an outage.
-    pub fn lost_since(&self, address: IpAddr, start: Instant) -> u32 {
+    pub(crate) fn lost_since(&self, address: IpAddr, start: Instant) -> u32 {
         let is_counted = |time: Instant, ip: IpAddr| time > start && ip == address;
         let mut queries = self.record.queries.lock().unwrap().clone();
         queries.retain(|(time, ip)| is_counted(*time, *ip));

@@ -8,7 +8,7 @@ use neighsteer_common::ids::Mac;
 pub const BROADCAST: Mac = Mac([0xff; 6]);
 
 /// The all-zero MAC, used as the target hardware address in ARP requests.
-pub const ZERO_MAC: Mac = Mac([0; 6]);
+pub(crate) const ZERO_MAC: Mac = Mac([0; 6]);
 
 /// The MAC shared by the bridge and its gateway routers in tests that don't use a lab.
 pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);

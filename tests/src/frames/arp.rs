@@ -12,38 +12,38 @@ use super::{
 use crate::frames::ethernet::{EthernetFrame, Framing};
 
 /// ARP request opcode.
-pub const REQUEST: u16 = 1;
+pub(crate) const REQUEST: u16 = 1;
 /// ARP reply opcode.
-pub const REPLY: u16 = 2;
+pub(crate) const REPLY: u16 = 2;
 
 /// An ARP packet. The body always uses the Ethernet/IPv4 layout, regardless of the type and length
 /// fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arp {
     /// Hardware type (1 for Ethernet).
-    pub hardware_type: u16,
+    pub(crate) hardware_type: u16,
     /// Protocol type, as an EtherType.
-    pub protocol_type: u16,
+    pub(crate) protocol_type: u16,
     /// Hardware address length (6 for Ethernet).
-    pub hardware_length: u8,
+    pub(crate) hardware_length: u8,
     /// Protocol address length (4 for IPv4).
-    pub protocol_length: u8,
+    pub(crate) protocol_length: u8,
     /// Opcode (1 for a request, 2 for a reply).
-    pub operation: u16,
+    pub(crate) operation: u16,
     /// Sender hardware address.
-    pub sender_mac: Mac,
+    pub(crate) sender_mac: Mac,
     /// Sender protocol address.
-    pub sender_ip: Ipv4Addr,
+    pub(crate) sender_ip: Ipv4Addr,
     /// Target hardware address.
-    pub target_mac: Mac,
+    pub(crate) target_mac: Mac,
     /// Target protocol address.
-    pub target_ip: Ipv4Addr,
+    pub(crate) target_ip: Ipv4Addr,
 }
 
 impl Arp {
     /// Builds a packet with any opcode.
     #[must_use]
-    pub const fn new(
+    pub(crate) const fn new(
         operation: u16,
         (sender_mac, sender_ip): (Mac, Ipv4Addr),
         (target_mac, target_ip): (Mac, Ipv4Addr),
@@ -87,7 +87,7 @@ impl Arp {
 
     /// Encodes the packet.
     #[must_use]
-    pub fn to_bytes(&self) -> [u8; 28] {
+    pub(crate) fn to_bytes(&self) -> [u8; 28] {
         let mut bytes = ArpEthIpv4Packet {
             operation: ArpOperation(self.operation),
             sender_mac: self.sender_mac.0,

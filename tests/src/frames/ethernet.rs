@@ -6,20 +6,20 @@ use std::net::Ipv6Addr;
 use neighsteer_common::ids::Mac;
 
 /// IEEE 802.1Q customer tag.
-pub const TPID_C: u16 = 0x8100;
+pub(crate) const TPID_C: u16 = 0x8100;
 /// IEEE 802.1ad service tag.
-pub const TPID_S: u16 = 0x88a8;
+pub(crate) const TPID_S: u16 = 0x88a8;
 /// The pre-standard QinQ tag, which Open vSwitch does not recognise.
-pub const TPID_OLD_QINQ: u16 = 0x9100;
+pub(crate) const TPID_OLD_QINQ: u16 = 0x9100;
 
 /// ARP (RFC 826).
 pub const ETHERTYPE_ARP: u16 = 0x0806;
 /// RARP (RFC 903).
-pub const ETHERTYPE_RARP: u16 = 0x8035;
+pub(crate) const ETHERTYPE_RARP: u16 = 0x8035;
 /// IPv4.
-pub const ETHERTYPE_IPV4: u16 = 0x0800;
+pub(crate) const ETHERTYPE_IPV4: u16 = 0x0800;
 /// IPv6.
-pub const ETHERTYPE_IPV6: u16 = 0x86dd;
+pub(crate) const ETHERTYPE_IPV6: u16 = 0x86dd;
 
 /// Combined length of the LLC and SNAP headers.
 const LLC_SNAP_LEN: usize = 8;
@@ -52,7 +52,7 @@ impl Tag {
 
     /// A service tag (0x88a8) without priority.
     #[must_use]
-    pub const fn service(vlan_id: u16) -> Self {
+    pub(crate) const fn service(vlan_id: u16) -> Self {
         Self {
             tpid: TPID_S,
             tci: vlan_id & 0x0fff,
@@ -61,7 +61,7 @@ impl Tag {
 
     /// Sets the priority (0..=7).
     #[must_use]
-    pub const fn with_priority(mut self, priority: u8) -> Self {
+    pub(crate) const fn with_priority(mut self, priority: u8) -> Self {
         self.tci = (self.tci & 0x1fff) | ((priority as u16) << 13);
         self
     }
@@ -80,21 +80,21 @@ pub enum Framing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Snap {
     /// The length field; `None` uses the actual length.
-    pub length: Option<u16>,
+    pub(crate) length: Option<u16>,
     /// Destination and source service access point (0xaa for SNAP).
-    pub access_points: [u8; 2],
+    pub(crate) access_points: [u8; 2],
     /// LLC control (3: unnumbered information).
-    pub control: u8,
+    pub(crate) control: u8,
     /// The OUI. Zero means that `ethertype` is a standard EtherType.
-    pub organization: [u8; 3],
+    pub(crate) organization: [u8; 3],
     /// The payload's EtherType.
-    pub ethertype: u16,
+    pub(crate) ethertype: u16,
 }
 
 impl Snap {
     /// Builds the headers that RFC 1042 requires.
     #[must_use]
-    pub const fn new(ethertype: u16) -> Self {
+    pub(crate) const fn new(ethertype: u16) -> Self {
         Self {
             length: None,
             access_points: [0xaa; 2],
@@ -130,7 +130,7 @@ impl EthernetFrame {
 
     /// Converts the frame to 802.3 with LLC and SNAP (RFC 1042).
     #[must_use]
-    pub fn in_snap(mut self) -> Self {
+    pub(crate) fn in_snap(mut self) -> Self {
         if let Framing::Type(ethertype) = self.framing {
             self.framing = Framing::Snap(Snap::new(ethertype));
         }

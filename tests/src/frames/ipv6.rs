@@ -11,19 +11,19 @@ use crate::frames::ethernet::{EthernetFrame, Framing};
 /// Next header: hop-by-hop options.
 pub const HOP_BY_HOP: u8 = 0;
 /// Next header: TCP.
-pub const TCP: u8 = 6;
+pub(crate) const TCP: u8 = 6;
 /// Next header: routing.
 pub const ROUTING: u8 = 43;
 /// Next header: fragment.
-pub const FRAGMENT: u8 = 44;
+pub(crate) const FRAGMENT: u8 = 44;
 /// Next header: encapsulating security payload.
-pub const ESP: u8 = 50;
+pub(crate) const ESP: u8 = 50;
 /// Next header: authentication header.
-pub const AUTHENTICATION: u8 = 51;
+pub(crate) const AUTHENTICATION: u8 = 51;
 /// Next header: ICMPv6.
 pub const ICMPV6: u8 = 58;
 /// Next header: nothing follows.
-pub const NO_NEXT_HEADER: u8 = 59;
+pub(crate) const NO_NEXT_HEADER: u8 = 59;
 /// Next header: destination options.
 pub const DESTINATION_OPTIONS: u8 = 60;
 
@@ -35,9 +35,9 @@ const OPTION_PADN: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extension {
     /// The Next Header value that identifies this extension.
-    pub number: u8,
+    pub(crate) number: u8,
     /// The whole header.
-    pub bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Extension {
@@ -70,7 +70,7 @@ impl Extension {
 
     /// Builds a fragment header. `offset` is in units of 8 bytes.
     #[must_use]
-    pub fn fragment(offset: u16, more: bool) -> Self {
+    pub(crate) fn fragment(offset: u16, more: bool) -> Self {
         // The offset fills the top 13 bits, and the M flag is the lowest bit.
         let offset_and_flag = (offset << 3) | u16::from(more);
         // The last four bytes are an arbitrary fragment ID.
@@ -107,14 +107,14 @@ pub struct Ipv6 {
 impl Ipv6 {
     /// Appends an extension header.
     #[must_use]
-    pub fn with(mut self, extension: Extension) -> Self {
+    pub(crate) fn with(mut self, extension: Extension) -> Self {
         self.extensions.push(extension);
         self
     }
 
     /// Encodes the packet.
     #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let extensions_length: usize = self
             .extensions
             .iter()

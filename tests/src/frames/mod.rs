@@ -12,9 +12,8 @@ pub mod tcp;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-pub use addresses::{
-    BRIDGE_MAC, BROADCAST, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, ZERO_MAC,
-};
+pub(crate) use addresses::ZERO_MAC;
+pub use addresses::{BRIDGE_MAC, BROADCAST, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6};
 use arp::Arp;
 use ndp::Ndp;
 use neighsteer_common::ids::Mac;

@@ -9,15 +9,15 @@ use super::ipv6;
 use crate::frames::ipv6::Ipv6;
 
 /// ICMPv6 type: Router Solicitation.
-pub const ROUTER_SOLICITATION: u8 = 133;
+pub(crate) const ROUTER_SOLICITATION: u8 = 133;
 /// ICMPv6 type: Router Advertisement.
-pub const ROUTER_ADVERTISEMENT: u8 = 134;
+pub(crate) const ROUTER_ADVERTISEMENT: u8 = 134;
 /// ICMPv6 type: Neighbor Solicitation.
-pub const NEIGHBOR_SOLICITATION: u8 = 135;
+pub(crate) const NEIGHBOR_SOLICITATION: u8 = 135;
 /// ICMPv6 type: Neighbor Advertisement.
 pub const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 /// ICMPv6 type: Redirect.
-pub const REDIRECT: u8 = 137;
+pub(crate) const REDIRECT: u8 = 137;
 
 // Neighbor Advertisement flags.
 const FLAG_SOLICITED: u8 = 0x40;
@@ -29,7 +29,7 @@ const RESERVED: [u8; 4] = [0; 4];
 /// The link-local all-nodes multicast address.
 pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// The link-local all-routers multicast address.
-pub const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
+pub(crate) const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
 
 /// The solicited-node multicast group of an address (RFC 4291, 2.7.1).
 #[must_use]
@@ -52,7 +52,7 @@ pub struct NdpOption {
 impl NdpOption {
     /// Source link-layer address.
     #[must_use]
-    pub fn source_link_layer(mac: Mac) -> Self {
+    pub(crate) fn source_link_layer(mac: Mac) -> Self {
         Self {
             kind: 1,
             length: 1,
@@ -62,7 +62,7 @@ impl NdpOption {
 
     /// Target link-layer address.
     #[must_use]
-    pub fn target_link_layer(mac: Mac) -> Self {
+    pub(crate) fn target_link_layer(mac: Mac) -> Self {
         Self {
             kind: 2,
             length: 1,
@@ -160,7 +160,7 @@ impl Ndp {
 
     /// Encodes the ICMPv6 message, using the given addresses to compute the checksum.
     #[must_use]
-    pub fn to_bytes(&self, source: Ipv6Addr, destination: Ipv6Addr) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self, source: Ipv6Addr, destination: Ipv6Addr) -> Vec<u8> {
         let mut rest = self.body.clone();
         for option in &self.options {
             rest.push(option.kind);

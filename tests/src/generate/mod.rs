@@ -70,7 +70,7 @@ pub fn case() -> impl Strategy<Value = Case> {
 }
 
 /// Generates a policy, usually with [`BRIDGE_MAC`] and either no gateway VLAN or the frames' VLAN.
-pub fn policy() -> impl Strategy<Value = Policy> {
+pub(crate) fn policy() -> impl Strategy<Value = Policy> {
     // Clear the multicast bit in random MACs.
     let bridge_mac = prop_oneof![
         9 => Just(BRIDGE_MAC.0),

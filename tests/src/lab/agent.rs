@@ -309,7 +309,7 @@ impl AgentProcess {
     ///
     /// # Errors
     /// If the agent has exited.
-    pub fn resident_bytes(&self) -> Result<u64> {
+    pub(crate) fn resident_bytes(&self) -> Result<u64> {
         memory_bytes(self.pid(), "VmRSS")
     }
 }

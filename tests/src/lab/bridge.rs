@@ -90,7 +90,7 @@ impl Lab {
     ///
     /// # Errors
     /// If a port is missing.
-    pub fn fan_out(&self) -> Result<Vec<Network>> {
+    pub(crate) fn fan_out(&self) -> Result<Vec<Network>> {
         let patches = self.bridge_ports()?.fan_out();
         Ok(patches.into_iter().map(|(network, _)| network).collect())
     }

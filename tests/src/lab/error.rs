@@ -160,7 +160,7 @@ pub fn is_interrupted() -> bool {
 
 /// Makes every wait in this process fail with [`LabError::Interrupted`], so that labs are dropped
 /// and cleaned up.
-pub fn interrupt() {
+pub(crate) fn interrupt() {
     INTERRUPTED.store(true, Ordering::Relaxed);
 }
 

@@ -19,7 +19,7 @@ use super::{
 };
 
 /// The bond created by [`Lab::bond_uplink`].
-pub const BOND: &str = "bond0";
+pub(crate) const BOND: &str = "bond0";
 /// The bond's members. The first is initially active.
 pub const BOND_MEMBERS: [&str; 2] = ["member0", "member1"];
 /// The patch port from the external bridge to the bridge that holds the bond.

@@ -257,7 +257,7 @@ impl Manager {
 
     /// Returns the number of replacements so far.
     #[must_use]
-    pub fn replacements(&self) -> u32 {
+    pub(crate) fn replacements(&self) -> u32 {
         self.replacements.load(Ordering::Relaxed)
     }
 

@@ -22,7 +22,7 @@ impl Lab {
     ///
     /// # Errors
     /// If a port is missing, or Open vSwitch rejects a flow.
-    pub fn while_routers_miss_broadcasts<T>(
+    pub(crate) fn while_routers_miss_broadcasts<T>(
         &self,
         networks: impl IntoIterator<Item = Network>,
         work: impl FnOnce() -> T,
@@ -51,7 +51,7 @@ impl Lab {
     ///
     /// # Errors
     /// If `ip neigh` fails.
-    pub fn host_neighbour(&self, ip: IpAddr) -> Result<Option<Mac>> {
+    pub(crate) fn host_neighbour(&self, ip: IpAddr) -> Result<Option<Mac>> {
         let mut command = self.node.command("ip");
         let entry = run(command.args(["neigh", "show", &ip.to_string(), "dev", BRIDGE]))?;
         let mut words = entry

@@ -60,36 +60,36 @@ use self::northbound::RouterOptions;
 
 pub use self::agent::{AgentProcess, STEERING, binary};
 pub use self::bare_metal::*;
-pub use self::bridge::BridgeState;
 pub use self::builder::Builder;
 pub(crate) use self::command::run;
 pub use self::connect::TCP_RETRY;
 pub use self::daemon::{Daemon, cpu_time, memory_bytes};
-pub use self::database::Database;
-pub use self::directory::{Datapath, State};
+pub(crate) use self::database::Database;
+pub(crate) use self::directory::State;
 pub use self::dpu::HOST_INTERFACE;
 pub use self::egress_ips::{DropFlowWriter, EGRESS_NETWORKS, EgressIps, egress_ip_name};
-pub use self::error::{LabError, Result, interrupt, is_interrupted, set_time_limit, wait_until};
+pub use self::error::{LabError, is_interrupted, set_time_limit, wait_until};
+pub(crate) use self::error::{Result, interrupt};
 pub(crate) use self::error::{check_interrupted, wait_uninterruptibly};
-pub use self::first_connections::{Family, FirstConnections};
+pub use self::first_connections::Family;
 pub use self::flows::FlowSet;
-pub use self::labs::{ListedLab, labs, remove_labs, sweep};
+pub use self::labs::{labs, remove_labs, sweep};
 pub use self::layouts::*;
-pub use self::manager::Manager;
+pub(crate) use self::manager::Manager;
 pub(crate) use self::multi_node::Addresses;
 pub use self::namespace::Namespace;
 pub use self::network::*;
 pub use self::northbound::COPP_RATE;
-pub use self::packet::{Capture, packet_socket};
+pub(crate) use self::packet::Capture;
+pub use self::packet::packet_socket;
 pub use self::peers::{Manifests, PeerNode, node_manifest, uplink_manifest};
 pub use self::programs::{OvnVersion, VERSION_VARIABLE};
 pub use self::release::Release;
 pub use self::rows::MacBinding;
 pub use self::running::Lab;
-pub use self::secondary_localnet::SecondaryLocalnet;
 pub use self::signals::remove_labs_on_signals;
 pub use self::static_rows::StaticBinding;
-pub use self::trace::{Lookup, Trace};
+pub use self::trace::Trace;
 pub use self::uplink::UPLINK_BRIDGE;
 pub use self::versions::Versions;
 
@@ -193,7 +193,7 @@ impl Lab {
 
     /// Returns the environment variables that point the OVS and OVN tools at this lab.
     #[must_use]
-    pub fn environment(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn environment(&self) -> Vec<(&'static str, String)> {
         let directory = self.directory().display().to_string();
         let mut variables: Vec<_> = [
             "OVS_RUNDIR",

@@ -65,7 +65,7 @@ impl Namespace {
 
     /// Returns the namespace's file in `/run/netns`.
     #[must_use]
-    pub fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         PathBuf::from(DIRECTORY).join(&self.name)
     }
 

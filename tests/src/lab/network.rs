@@ -13,7 +13,7 @@ pub const NODE: &str = "ovn-worker.lab";
 /// The external bridge.
 pub const BRIDGE: &str = "br-ex";
 /// The physical network's name in `ovn-bridge-mappings`.
-pub const PHYSICAL_NETWORK: &str = "physnet";
+pub(crate) const PHYSICAL_NETWORK: &str = "physnet";
 /// The MAC address that the bridge, the host and every gateway router share.
 pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);
 /// The node's IPv4 address (a /16), assigned to the bridge and every router's external port.
@@ -35,7 +35,7 @@ pub const POD_IPV4: Ipv4Addr = Ipv4Addr::new(10, 100, 0, 2);
 /// The IPv6 address used by every pod.
 pub const POD_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd10, 0, 0, 0, 0, 0, 0, 2);
 /// The MAC address used by every pod.
-pub const POD_MAC: Mac = Mac([0x0a, 0x58, 0x0a, 0x64, 0x00, 0x02]);
+pub(crate) const POD_MAC: Mac = Mac([0x0a, 0x58, 0x0a, 0x64, 0x00, 0x02]);
 
 /// A network ID. Zero is the cluster's default network, and all others are primary layer-3 UDNs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +47,7 @@ impl Network {
 
     /// Returns whether this is the cluster's default network.
     #[must_use]
-    pub fn is_default(self) -> bool {
+    pub(crate) fn is_default(self) -> bool {
         self == Self::DEFAULT
     }
 
@@ -63,7 +63,7 @@ impl Network {
 
     /// Returns the prefix for this network's object names. It is empty for the default network.
     #[must_use]
-    pub fn prefix(self) -> String {
+    pub(crate) fn prefix(self) -> String {
         if self.is_default() {
             return String::new();
         }
@@ -84,13 +84,13 @@ impl Network {
 
     /// Returns the gateway router's pod-facing port.
     #[must_use]
-    pub fn join_port(self) -> String {
+    pub(crate) fn join_port(self) -> String {
         format!("rtoj-{}", self.gateway_router())
     }
 
     /// Returns the name of the external switch.
     #[must_use]
-    pub fn external_switch(self) -> String {
+    pub(crate) fn external_switch(self) -> String {
         format!("ext_{}{NODE}", self.prefix())
     }
 
@@ -131,7 +131,7 @@ impl Network {
 
     /// The IPv6 equivalent of [`Self::snat_ipv4`].
     #[must_use]
-    pub fn snat_ipv6(self) -> Ipv6Addr {
+    pub(crate) fn snat_ipv6(self) -> Ipv6Addr {
         if self.is_default() {
             return NODE_IPV6;
         }

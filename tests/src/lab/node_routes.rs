@@ -22,7 +22,7 @@ impl Lab {
     ///
     /// # Errors
     /// If the northbound transaction fails.
-    pub fn import_node_route(&self, node: IpAddr) -> Result<()> {
+    pub(crate) fn import_node_route(&self, node: IpAddr) -> Result<()> {
         // Each node is allocated a slice of the network's pod subnet.
         let prefix = if node.is_ipv4() {
             "10.100.7.0/24"
@@ -49,7 +49,7 @@ impl Lab {
     ///
     /// # Errors
     /// If the northbound transaction fails.
-    pub fn withdraw_node_routes(&self) -> Result<()> {
+    pub(crate) fn withdraw_node_routes(&self) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             let routes = northbound.select(
                 TABLE,

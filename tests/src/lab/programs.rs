@@ -44,7 +44,7 @@ impl OvnVersion {
     /// [`Self::newest`] instead.
     pub const V26_03: Self = Self { year: 26, month: 3 };
     /// OVN 26.09. Only available while Debian sid or experimental ships it.
-    pub const V26_09: Self = Self { year: 26, month: 9 };
+    pub(crate) const V26_09: Self = Self { year: 26, month: 9 };
     /// The versions in stable Debian releases, oldest first. These are always available.
     pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 

@@ -23,7 +23,7 @@ impl SecondaryLocalnet {
 
     /// Returns the localnet port.
     #[must_use]
-    pub fn localnet_port(&self) -> String {
+    pub(crate) fn localnet_port(&self) -> String {
         format!("{}ovn_localnet_port", self.prefix())
     }
 

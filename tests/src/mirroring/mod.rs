@@ -135,7 +135,7 @@ impl Mirroring {
     }
 
     /// Sets `--mirror`. `has_packet_ins` says whether the followers' requests reach the agent.
-    pub fn set_mode(&mut self, setting: MirrorTo, has_packet_ins: bool) {
+    pub(crate) fn set_mode(&mut self, setting: MirrorTo, has_packet_ins: bool) {
         let mode = Mode {
             setting,
             ovn_version: None,
@@ -226,7 +226,7 @@ impl Mirroring {
 
     /// Whether the mirror has nothing to write.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.mirrors
             .for_bridge(BRIDGE)
             .is_some_and(|mirror| mirror.is_idle())

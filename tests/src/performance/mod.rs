@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 pub use figure::{Figure, X};
 use figure::{format_number, round_significant};
 pub use run::{DOCS_DIR, Failure, Machine, RUN_FILE, Run};
-pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
+pub(crate) use scenarios::{Chart, Scenario};
+pub use scenarios::{SCENARIOS, select};
 
 /// The highest CPU usage, in percent, at which the machine is still considered idle.
 const MAX_IDLE_CPU_PERCENT: f64 = 10.0;

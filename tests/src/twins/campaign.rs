@@ -51,7 +51,7 @@ impl Case {
 
     /// Returns this case with its faults removed.
     #[must_use]
-    pub fn without_faults(&self) -> Self {
+    pub(crate) fn without_faults(&self) -> Self {
         Self {
             name: format!("{} without faults", self.name),
             history: self.history.without_faults(),

@@ -151,7 +151,7 @@ impl History {
     /// failover is announced and targets a new host. Firewalls, load balancing, switch pairs,
     /// services and drained nodes are preserved.
     #[must_use]
-    pub fn without_faults(&self) -> Self {
+    pub(crate) fn without_faults(&self) -> Self {
         let mut steps = Vec::new();
         let mut hosts = Hosts::default();
         let mut former_owners_by_address = BTreeMap::<Address, Vec<u8>>::new();

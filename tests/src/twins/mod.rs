@@ -37,12 +37,9 @@ mod wire;
 
 pub use self::campaign::{Campaign, Case};
 pub use self::command::Options;
-pub use self::diagnoses::{Diagnoses, diagnose};
-pub use self::excuse::Limit;
-pub use self::generate::generate;
-pub use self::history::History;
-pub use self::judge::{Difference, Kind, Verdict, judge};
+pub use self::diagnoses::diagnose;
+#[cfg(test)]
+pub(crate) use self::generate::generate;
+pub use self::judge::{Kind, judge};
 pub use self::node::{Mode, Node};
-pub use self::record::Record;
-pub use self::shrink::shrink;
-pub use self::summary::{Finding, Outcome, Summary};
+pub use self::summary::Summary;

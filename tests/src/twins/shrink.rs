@@ -9,7 +9,7 @@ use super::history::{DEFAULT_THRESHOLD, History, Networks, Owner, Step};
 /// signals a timeout and stops the search.
 ///
 /// The last step is kept, since that is where the difference appears.
-pub fn shrink(
+pub(crate) fn shrink(
     mut history: History,
     mut reproduces: impl FnMut(&History) -> Option<bool>,
 ) -> History {

@@ -35,11 +35,11 @@ pub(super) fn replay_command(ovnkube: Release) -> String {
 #[derive(Debug, Clone)]
 pub struct Finding {
     /// How the node did worse.
-    pub difference: Difference,
+    pub(crate) difference: Difference,
     /// The history that reproduces the difference.
-    pub history: History,
+    pub(crate) history: History,
     /// A table of the per-step observations from both labs.
-    pub table: String,
+    pub(crate) table: String,
 }
 
 /// The result of one history in one mode.

@@ -82,7 +82,7 @@ impl<T> Verdict<T> {
 #[derive(Debug, Deserialize)]
 pub struct Finding {
     /// The kind of finding, such as `fan-out`.
-    pub finding: Text,
+    pub(crate) finding: Text,
 }
 
 /// The cost of processing one frame from the uplink in Open vSwitch.

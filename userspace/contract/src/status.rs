@@ -104,7 +104,7 @@ pub struct Healing {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Mirror {
     /// The mirror mode (`all` or `asked`) and why it was chosen. Not reported by older agents.
-    pub mode: Option<MirrorMode>,
+    pub(crate) mode: Option<MirrorMode>,
 }
 
 /// Status of the shared lookup, which lets followers without their own row fall back to the

@@ -19,13 +19,13 @@ pub(crate) type BoxedError = Box<dyn Error + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapShape {
     /// `BPF_MAP_TYPE_*`.
-    pub map_type: u32,
+    pub(crate) map_type: u32,
     /// Size of a key, in bytes.
-    pub key_size: u32,
+    pub(crate) key_size: u32,
     /// Size of a value, in bytes.
-    pub value_size: u32,
+    pub(crate) value_size: u32,
     /// The maximum number of entries.
-    pub max_entries: u32,
+    pub(crate) max_entries: u32,
 }
 
 impl Display for MapShape {

@@ -60,4 +60,4 @@ pub mod pins;
 pub mod read;
 pub mod refusal;
 pub mod renamed;
-pub mod requirements;
+mod requirements;

@@ -285,7 +285,7 @@ pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>,
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
-pub fn unanswered_attempts(
+pub(crate) fn unanswered_attempts(
     interface: &str,
     bpffs: &Path,
 ) -> Result<Vec<(abi::Attempts, Option<u64>)>, DatapathError> {
@@ -315,7 +315,7 @@ pub fn unanswered_attempts(
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
-pub fn macs_that_replied(
+pub(crate) fn macs_that_replied(
     interface: &str,
     bpffs: &Path,
     (vlan, address): (u16, IpAddr),

@@ -17,7 +17,7 @@ const CAP_BPF: u32 = 39;
 ///
 /// # Errors
 /// If the process lacks capabilities, or the kernel lacks BTF.
-pub fn check_preconditions() -> Result<(), DatapathError> {
+pub(crate) fn check_preconditions() -> Result<(), DatapathError> {
     check_capabilities()?;
     match aya::features().btf() {
         Some(_) => Ok(()),

@@ -11,7 +11,7 @@ pub mod parse;
 mod proxy;
 pub mod redact;
 pub mod tls;
-pub mod warning;
+mod warning;
 
 use std::sync::Arc;
 

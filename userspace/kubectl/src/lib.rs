@@ -11,7 +11,7 @@ mod clock;
 mod commands;
 mod complete;
 mod files;
-pub mod fleet;
+mod fleet;
 mod line;
 mod merge;
 mod node_health;

@@ -5,7 +5,7 @@ pub mod cache;
 pub mod client;
 mod connection;
 pub mod details;
-pub mod driver;
+mod driver;
 pub mod error;
 pub mod file;
 pub mod lock;

@@ -50,10 +50,10 @@ pub struct Options {
 
 impl Options {
     /// The default inactivity probe interval for TCP and TLS.
-    pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+    pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
     /// The default inactivity probe interval for Unix sockets. It can be longer because they are
     /// never half-open, so the probe only needs to detect a hung server.
-    pub const LOCAL_PROBE_INTERVAL: Duration = Duration::from_secs(60);
+    pub(crate) const LOCAL_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
     /// Creates options with the default timeouts and limits, and no TLS files.
     pub fn new(

@@ -36,7 +36,7 @@ const CHURN_RATE: u8 = 10;
 
 /// Generates a history from `seed`. Its episodes share one or two addresses so that they interact.
 #[must_use]
-pub fn generate(seed: u64) -> History {
+pub(crate) fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
     // Each of these features makes a history several times slower, so enable at most one.
     let feature_roll = rng.u8(..16);

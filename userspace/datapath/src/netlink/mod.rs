@@ -21,5 +21,5 @@ pub(crate) use link::xdp;
 pub use link::{Link, LinkTable, carrier, vlans};
 pub use neighbour::{all_neighbours, neighbours, replace_neighbour};
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
-pub use route::{KernelRoute, route_to};
-pub use watch::{LinkWatch, LinkWatchEnded};
+pub use route::route_to;
+pub use watch::LinkWatch;

@@ -223,18 +223,18 @@ pub struct FanOut {
 #[error("{router} {}", self.text())]
 pub struct RouterRows {
     /// The router.
-    pub router: Arc<str>,
+    pub(crate) router: Arc<str>,
     /// Neighbours not yet mirrored to this router, although the source row is 1 to 10 s old.
     /// Packets to them may be delayed.
-    pub late: BTreeSet<IpAddr>,
+    pub(crate) late: BTreeSet<IpAddr>,
     /// Neighbours still not mirrored after the `late` window. Also includes node addresses that
     /// have a static binding on other followers but not on this one.
-    pub missing: BTreeSet<IpAddr>,
+    pub(crate) missing: BTreeSet<IpAddr>,
     /// Neighbours whose row has the correct MAC but is about to expire ahead of the source row.
-    pub stale: BTreeSet<IpAddr>,
+    pub(crate) stale: BTreeSet<IpAddr>,
     /// Neighbours whose MAC differs from the source row. For node addresses without a source row,
     /// the static binding is compared with the most common MAC among the followers.
-    pub wrong: BTreeSet<IpAddr>,
+    pub(crate) wrong: BTreeSet<IpAddr>,
 }
 
 impl RouterRows {

@@ -24,7 +24,8 @@ use std::{net::IpAddr, sync::Arc};
 
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
-pub use finding::{FanOut, Finding, Lookups, RouterRows};
+pub(crate) use finding::RouterRows;
+pub use finding::{FanOut, Finding, Lookups};
 pub use mirrored::check_mirrored_rows;
 use neighsteer_common::ids::Mac;
 use neighsteer_openflow::flow::Flow;

@@ -88,7 +88,7 @@ impl PortNames {
 
     /// Resolves a printed port number, or `LOCAL`, to the port's name on `bridge`.
     #[must_use]
-    pub fn name_on_bridge(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
+    pub(crate) fn name_on_bridge(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
         if port == "LOCAL" {
             return Some(bridge.into());
         }
@@ -137,7 +137,7 @@ impl PortNames {
 
     /// Returns the local patch port that is connected to `peer` on another bridge.
     #[must_use]
-    pub fn local_end(&self, peer: &str) -> Option<&Arc<str>> {
+    pub(crate) fn local_end(&self, peer: &str) -> Option<&Arc<str>> {
         self.peers.get(peer)
     }
 }

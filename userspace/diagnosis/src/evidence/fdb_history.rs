@@ -164,7 +164,7 @@ impl FdbHistory {
 
     /// Returns `(entries, capacity)`.
     #[must_use]
-    pub const fn size(&self) -> (u64, u64) {
+    pub(crate) const fn size(&self) -> (u64, u64) {
         (self.last.entries, self.last.capacity)
     }
 
@@ -189,7 +189,7 @@ impl FdbHistory {
     /// Looks up a MAC's port in the latest FDB listing. The result is stale while the FDB is too
     /// large to list.
     #[must_use]
-    pub fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
+    pub(crate) fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
         self.last.ports.as_ref()?.get(&key)
     }
 
@@ -206,7 +206,7 @@ impl FdbHistory {
     /// Returns the MACs that the bridge fails to learn. A missing MAC qualifies if it sends a frame
     /// and is still absent from two more listings. One is not enough, because the frame may have
     /// arrived just after that listing.
-    pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
+    pub(crate) fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         self.missing
             .iter()
             .filter(|(_, absence)| absence.had_sent_at_previous_listing)
@@ -214,7 +214,7 @@ impl FdbHistory {
     }
 
     /// Returns each flapping MAC and the ports it moves between.
-    pub fn flapping_macs(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
+    pub(crate) fn flapping_macs(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         self.moving
             .iter()
             .filter(|(_, moves)| moves.reads >= MIN_READS)

@@ -38,17 +38,18 @@ pub(super) use self::{
 pub use self::{
     attempts::{Attempts, Destination, Destinations},
     blind_spot::BlindSpot,
-    claim::Claim,
     fdb_history::{FdbHistory, FdbSnapshot},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
     host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
-    host_links::{HostFault, HostLinks},
+    host_links::HostLinks,
     ip_traffic::IpTraffic,
-    neighbor_table::{FrameRate, NeighborTable},
-    neighbour::Neighbour,
+    neighbor_table::NeighborTable,
     own_addresses::OwnAddresses,
     reply_balance::ProbeReplies,
     request_table::RequestTable,
     router_bindings::{BindingTable, Bindings},
-    uplink_counts::{InterfaceSenders, UplinkCounts},
+    uplink_counts::UplinkCounts,
+};
+pub(crate) use self::{
+    claim::Claim, neighbor_table::FrameRate, neighbour::Neighbour, uplink_counts::InterfaceSenders,
 };

@@ -212,7 +212,7 @@ impl NeighborTable {
 
     /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
     /// excluding proxied claims. A MAC appears once per address and port.
-    pub fn recent_senders(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
+    pub(crate) fn recent_senders(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         self.neighbours
             .values()
             .flat_map(|neighbour| &neighbour.claims)
@@ -245,7 +245,7 @@ impl NeighborTable {
 
     /// Finds addresses whose most recent incoming MAC was seen on two ports within the last 4 s.
     /// Yields the MAC, both ports, and the earlier of the two last-seen times.
-    pub fn macs_on_two_ports(
+    pub(crate) fn macs_on_two_ports(
         &self,
         now: Millis,
     ) -> impl Iterator<Item = (FdbKey, [&Arc<str>; 2], Millis)> {

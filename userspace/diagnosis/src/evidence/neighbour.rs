@@ -116,14 +116,14 @@ enum FrameKind {
 impl Neighbour {
     /// The MAC that most recently claimed the address.
     #[must_use]
-    pub fn mac(&self) -> Option<Mac> {
+    pub(crate) fn mac(&self) -> Option<Mac> {
         self.claims.first().map(|claim| claim.mac)
     }
 
     /// Whether several hosts are using the address, either claiming it in turn or replying to the
     /// same request.
     #[must_use]
-    pub fn is_disputed(&self, now: Millis) -> bool {
+    pub(crate) fn is_disputed(&self, now: Millis) -> bool {
         self.dispute(now).is_some()
     }
 

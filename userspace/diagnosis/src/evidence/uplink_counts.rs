@@ -30,7 +30,7 @@ struct SenderKey {
 }
 
 /// An interface's name, and the senders that its eBPF program has counted.
-pub type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
+pub(crate) type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
 
 /// One sender's counts, merged over all interfaces.
 #[derive(Clone, Debug, Default)]

@@ -100,7 +100,7 @@ pub struct Finding {
 impl Finding {
     /// The finding's cause.
     #[must_use]
-    pub const fn cause(&self) -> Cause {
+    pub(crate) const fn cause(&self) -> Cause {
         self.diagnosis.cause
     }
 

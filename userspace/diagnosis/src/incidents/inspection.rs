@@ -77,7 +77,7 @@ impl<'a> Evidence<'a> {
 
     /// Returns a display name for the network whose router owns the external port `port`.
     #[must_use]
-    pub fn network(&self, port: &str) -> Arc<str> {
+    pub(crate) fn network(&self, port: &str) -> Arc<str> {
         self.describe_network(port)
     }
 
@@ -158,7 +158,7 @@ impl<'a> Inspection<'a> {
 
     /// Like [`diagnose_with`](Self::diagnose_with), for an uplink whose paths are not known.
     #[must_use]
-    pub fn diagnose(&self) -> Vec<Finding> {
+    pub(crate) fn diagnose(&self) -> Vec<Finding> {
         self.diagnose_with(&IpTraffic::new(
             &|_| None,
             &Destinations::default(),

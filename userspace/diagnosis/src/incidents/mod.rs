@@ -36,11 +36,12 @@ mod tests;
 mod tracker;
 mod unrepaired;
 
+pub(crate) use self::{affected::Affected, finding::Figures};
+pub(super) use self::{affected::Scope, rate_limit::meter_applies_to};
 pub use self::{
-    affected::Affected,
     binding_growth::{BindingGrowth, RowCounts},
     cause::Cause,
-    finding::{Diagnosis, Figures, Finding},
+    finding::{Diagnosis, Finding},
     inspection::{AgentMode, Evidence, Inspection},
     kernel_table::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
     neighbor_list::Neighbor,
@@ -49,4 +50,3 @@ pub use self::{
     tracker::{Incident, Incidents},
     unrepaired::Unrepaired,
 };
-pub(super) use self::{affected::Scope, rate_limit::meter_applies_to};

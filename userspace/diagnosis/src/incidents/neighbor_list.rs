@@ -20,7 +20,7 @@ impl Inspection<'_> {
     /// Lists the bridge's neighbours, sorted by VLAN and address. At most 10,000 addresses are read
     /// from router rows, because a host can spoof arbitrarily many.
     #[must_use]
-    pub fn list(&self) -> Vec<Neighbor> {
+    pub(crate) fn list(&self) -> Vec<Neighbor> {
         let evidence = self.evidence;
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);

@@ -67,7 +67,7 @@ pub struct Incidents {
 impl Incidents {
     /// Applies the full set of current findings and returns the incidents that opened or closed. An
     /// incident closes once its finding has been absent for 10 s (3 s for `silent-host`).
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,
         now: Now,

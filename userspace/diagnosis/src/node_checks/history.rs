@@ -127,7 +127,7 @@ pub struct FaultHistory {
 
 impl FaultHistory {
     /// Stores the result of a check that ran from `began` to `ended`.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         check: &Check,
         faults: impl IntoIterator<Item = Fault>,

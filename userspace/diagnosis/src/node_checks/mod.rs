@@ -23,6 +23,7 @@ mod traces;
 mod unchecked;
 mod verdict;
 
+pub(crate) use self::probes::Probe;
 pub use self::{
     budget::{Budget, Cost, Read, Urgency},
     daemons::{Daemon, DaemonState},
@@ -33,7 +34,7 @@ pub use self::{
     mirroring::not_mirrored,
     node_requests::{node_request_cost, node_requests},
     ports::{KnownPorts, common_matches, follower_matches, has_manager_synced, port_faults},
-    probes::{Probe, Subject},
+    probes::Subject,
     resubmits::Resubmits,
     traces::Traces,
     unchecked::{Input, Unchecked},

@@ -32,7 +32,7 @@ impl RouterMacs {
     /// Returns the MACs in use, most common first. Ties are broken in favour of `bound`, the MAC
     /// used by the router being checked.
     #[must_use]
-    pub fn most_common_first(&self, bound: Option<Mac>) -> Vec<Mac> {
+    pub(crate) fn most_common_first(&self, bound: Option<Mac>) -> Vec<Mac> {
         let mut router_counts = BTreeMap::new();
         if let Some(mac) = bound {
             router_counts.insert(mac, 0_usize);

@@ -1,7 +1,7 @@
 //! Queries agents concurrently, enforcing a per-node timeout and an overall deadline, and tracks
 //! which nodes failed to respond.
 
-pub mod agents;
+pub(crate) mod agents;
 mod calls;
 mod rollout;
 

@@ -65,7 +65,7 @@ impl Clock {
 
     /// Converts a monotonic time of this clock to an `Instant`.
     #[must_use]
-    pub fn instant(&self, at: Millis) -> Instant {
+    pub(crate) fn instant(&self, at: Millis) -> Instant {
         self.started + std::time::Duration::from_millis(at.since(Millis(self.started_ms)))
     }
 }

@@ -112,23 +112,23 @@ impl Config {
 
 /// Configures where Node objects are read from and how static bindings are created for node IPs.
 #[derive(Clone, Debug)]
-pub struct NodeConfig {
+pub(crate) struct NodeConfig {
     /// Where to read Node objects from, if anywhere.
-    pub source: Option<SourceConfig>,
+    pub(crate) source: Option<SourceConfig>,
     /// The node name reported in API responses (`--node-name`). Also used to find the local Node
     /// object if the chassis does not identify one.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// How followers get their bindings for node IPs.
-    pub bindings: Strategy,
+    pub(crate) bindings: Strategy,
     /// Maximum number of static bindings when the OVN version is unknown or older than 25.03. If
     /// more are needed, none are written and followers resolve node IPs dynamically.
-    pub static_rows: usize,
+    pub(crate) static_rows: usize,
     /// Batching and retry settings for static binding writes, plus the masquerade addresses to
     /// leave untouched.
-    pub settings: statics::Settings,
+    pub(crate) settings: statics::Settings,
     /// Whether to leave our existing static bindings in place. Set when `--keep-rows` is passed and
     /// the steering gate is off.
-    pub keep_rows: bool,
+    pub(crate) keep_rows: bool,
 }
 
 impl NodeConfig {
@@ -137,7 +137,7 @@ impl NodeConfig {
     ///
     /// # Errors
     /// If the configuration is invalid.
-    pub fn check(&self) -> Result<(), SourceError> {
+    pub(crate) fn check(&self) -> Result<(), SourceError> {
         // Starting the source validates it, and dropping it stops it again.
         if let Some(source) = &self.source {
             drop(neighsteer_sources::start(source.clone())?);
@@ -154,22 +154,22 @@ pub(super) const OPENSHIFT_RUN_DIRECTORY: &str = "/var/run/ovn-ic";
 
 /// How to connect to the databases and the switch.
 #[derive(Clone, Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The Open_vSwitch database.
-    pub ovs: Vec<Remote>,
+    pub(crate) ovs: Vec<Remote>,
     /// OVN's northbound database.
-    pub northbound: Vec<Remote>,
+    pub(crate) northbound: Vec<Remote>,
     /// OVN's southbound database; `None` uses `external_ids:ovn-remote` of the Open_vSwitch row.
-    pub southbound: Option<Vec<Remote>>,
+    pub(crate) southbound: Option<Vec<Remote>>,
     /// Private key, certificate and CA certificates for `ssl:` remotes.
-    pub tls: Option<TlsFiles>,
+    pub(crate) tls: Option<TlsFiles>,
     /// ovs-vswitchd's run directory: `<bridge>.mgmt` and its control socket.
-    pub ovs_run_directory: PathBuf,
+    pub(crate) ovs_run_directory: PathBuf,
     /// The node's mode (ordinary node, DPU or DPU's host), and the settings for the two DPU modes.
-    pub host: HostConfig,
+    pub(crate) host: HostConfig,
     /// How long the agent waits at start for each database's first snapshot, and for the chassis to
     /// be configured.
-    pub startup_timeout: Duration,
+    pub(crate) startup_timeout: Duration,
 }
 
 /// For each Unix socket in OVN's default run directory, adds two alternatives with the same file
@@ -177,7 +177,10 @@ pub struct Connection {
 /// those nodes, only pods see the sockets in the default directory. The agent uses whichever socket
 /// answers.
 #[must_use]
-pub fn with_alternative_sockets(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
+pub(crate) fn with_alternative_sockets(
+    remotes: Vec<Remote>,
+    ovs_run_directory: &Path,
+) -> Vec<Remote> {
     let is_default = |directory: &Path| {
         OVN_RUN_DIRECTORIES
             .iter()

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// What kind of node this is, as in ovnkube-node (`ovnkube-node-mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum NodeMode {
+pub(crate) enum NodeMode {
     /// Host, Open vSwitch and OVN are on one machine.
     #[default]
     Full,
@@ -22,7 +22,7 @@ pub enum NodeMode {
 impl NodeMode {
     /// The mode's name in the configuration and on the command line.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Full => "full",
             Self::Dpu => "dpu",
@@ -34,7 +34,7 @@ impl NodeMode {
     ///
     /// # Errors
     /// If steering is enabled on a DPU host. OKEP-6691 only allows it on the DPU itself.
-    pub const fn check(self, gates: Gates) -> Result<(), ModeError> {
+    pub(crate) const fn check(self, gates: Gates) -> Result<(), ModeError> {
         if matches!(self, Self::DpuHost) && gates.steering() {
             return Err(ModeError::GateOnHost);
         }
@@ -50,7 +50,7 @@ impl fmt::Display for NodeMode {
 
 /// A configuration that contradicts the mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ModeError {
+pub(crate) enum ModeError {
     /// The steering gate is on, but the host of a DPU has no bridge to steer.
     #[error(
         "disable-udn-arp-ndp-flood cannot be used with --mode dpu-host: flows and bindings are \
@@ -67,16 +67,16 @@ pub enum ModeError {
 
 /// The node's mode, and the settings for DPUs and their hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostConfig {
+pub(crate) struct HostConfig {
     /// What kind of node this is.
-    pub mode: NodeMode,
+    pub(crate) mode: NodeMode,
     /// The configured host representors. Only used on a DPU.
-    pub representors: ConfiguredRepresentors,
+    pub(crate) representors: ConfiguredRepresentors,
     /// The interfaces connected to the DPU. Only used on a DPU host; if empty, the default route's
     /// interface is used.
-    pub interfaces: Vec<Arc<str>>,
+    pub(crate) interfaces: Vec<Arc<str>>,
     /// The mount point of sysfs.
-    pub sysfs: PathBuf,
+    pub(crate) sysfs: PathBuf,
 }
 
 impl Default for HostConfig {

@@ -24,21 +24,21 @@ use neighsteer_ovsdb::cache::Change;
 
 /// Desired state for every bridge on the node, keyed by name. An empty plan removes everything the
 /// agent installed on that bridge.
-pub type Desired = BTreeMap<Arc<str>, DesiredBridge>;
+pub(crate) type Desired = BTreeMap<Arc<str>, DesiredBridge>;
 
 /// The desired state of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DesiredBridge {
+pub(crate) struct DesiredBridge {
     /// The flows, port flags and static FDB entry that the bridge should have.
-    pub plan: BridgePlan,
+    pub(crate) plan: BridgePlan,
     /// OpenFlow port numbers keyed by untruncated name, excluding LOCAL.
-    pub ports: BTreeMap<Arc<str>, OfPort>,
+    pub(crate) ports: BTreeMap<Arc<str>, OfPort>,
     /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes
     /// must not manage the bridge.
-    pub is_complete_mode: bool,
+    pub(crate) is_complete_mode: bool,
     /// Whether gateway routers have their first external port on the bridge. A router has a second
     /// one only if the node has an egress-gateway bridge.
-    pub has_routers: bool,
+    pub(crate) has_routers: bool,
 }
 
 impl DesiredBridge {
@@ -62,7 +62,7 @@ impl DesiredBridge {
 
 /// The monitored rows, and the topology that is computed from them.
 #[derive(Debug, Default)]
-pub struct Model {
+pub(crate) struct Model {
     rows: Rows,
     topology: Topology,
     /// This chassis' gateway routers, cached until the rows change.
@@ -81,19 +81,19 @@ pub struct Model {
     pub(crate) shared_blocks: BTreeSet<String>,
     /// The most recent source for each bridge. This lets a group keep its source if it disappears
     /// briefly, for example while the switch restarts.
-    pub incumbents: Incumbents,
+    pub(crate) incumbents: Incumbents,
 }
 
 impl Model {
     /// The monitored rows of the three databases.
     #[must_use]
-    pub const fn rows(&self) -> &Rows {
+    pub(crate) const fn rows(&self) -> &Rows {
         &self.rows
     }
 
     /// The gateway routers, grouped by bridge, as of the last [`Model::rebuild`].
     #[must_use]
-    pub const fn topology(&self) -> &Topology {
+    pub(crate) const fn topology(&self) -> &Topology {
         &self.topology
     }
 
@@ -112,14 +112,14 @@ impl Model {
 
     /// This chassis' gateway routers.
     #[must_use]
-    pub fn local_routers(&self) -> &[LocalRouter] {
+    pub(crate) fn local_routers(&self) -> &[LocalRouter] {
         self.local_routers
             .get_or_init(|| topology::local_routers(&self.rows))
     }
 
     /// Returns the bridges used by local gateway routers, whether or not they have a group.
     #[must_use]
-    pub fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
+    pub(crate) fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
         let router_bridges: BTreeSet<_> = self
             .local_routers()
             .iter()
@@ -135,7 +135,7 @@ impl Model {
 
     /// [`Model::bridges_with_routers`], plus the egress-gateway bridge while it has a group.
     #[must_use]
-    pub fn bridges_to_steer(&self) -> BTreeSet<&Arc<str>> {
+    pub(crate) fn bridges_to_steer(&self) -> BTreeSet<&Arc<str>> {
         let mut bridges = self.bridges_with_routers();
         bridges.extend(self.topology.groups.iter().map(|group| &group.bridge));
         bridges
@@ -143,7 +143,7 @@ impl Model {
 
     /// Applies changed rows, but does not rebuild the topology. Returns whether `rebuild` is
     /// needed.
-    pub fn apply(&mut self, changes: &[Change]) -> bool {
+    pub(crate) fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {
             let matches_name = |table: &Table| table.name() == &*change.table;
@@ -166,7 +166,7 @@ impl Model {
     }
 
     /// Recomputes the topology from the rows. Returns whether it has changed.
-    pub fn rebuild(&mut self) -> bool {
+    pub(crate) fn rebuild(&mut self) -> bool {
         let (mut topology, host_queries) = topology::build_with_answers(
             &self.rows,
             &self.incumbents,
@@ -191,7 +191,7 @@ impl Model {
 
     /// The desired state of every bridge: its group's plan, or an empty plan if it has no group.
     #[must_use]
-    pub fn desired(&self, gates: Gates, install: Install) -> Desired {
+    pub(crate) fn desired(&self, gates: Gates, install: Install) -> Desired {
         let plan_for = |bridge: &Arc<str>| match self.topology.group(bridge) {
             Some(group) => plan(group, gates, install),
             None => BridgePlan::empty(bridge),
@@ -214,7 +214,7 @@ impl Model {
 
     /// The desired state that removes our flows, flags and FDB entries from every bridge.
     #[must_use]
-    pub fn unsteered(&self) -> Desired {
+    pub(crate) fn unsteered(&self) -> Desired {
         self.desired(Gates::default(), Install::Overlay)
     }
 
@@ -235,7 +235,7 @@ impl Model {
     /// # Errors
     /// If a bridge lacks an uplink and no other bridge has a group. A missing representor is not an
     /// error, since it may appear later.
-    pub fn check_bridges(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_bridges(&self) -> anyhow::Result<()> {
         let lacks_uplink = |reason: &SkipReason| matches!(reason, SkipReason::NoUplink(_));
         let has_no_groups = self.topology.groups.is_empty();
         for skipped in &self.topology.skipped {
@@ -254,7 +254,7 @@ impl Model {
     }
 
     /// The bridges that have a configured host representor, but do not exist.
-    pub fn unknown_bridges(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn unknown_bridges(&self) -> impl Iterator<Item = &Arc<str>> {
         self.dpu
             .iter()
             .flat_map(|dpu| dpu.representors.configured().bridges())

@@ -31,49 +31,49 @@ const FORMAT: u32 = 2;
 #[serde(default)]
 pub struct State {
     /// Version of the file's format.
-    pub format: u32,
+    pub(crate) format: u32,
     /// Changes by bridge name.
-    pub bridges: BTreeMap<String, BridgeState>,
+    pub(crate) bridges: BTreeMap<String, BridgeState>,
     /// Whether a user has paused steering and mirroring.
-    pub paused: bool,
+    pub(crate) paused: bool,
     /// The source router (the one that resolves neighbours for the others), by bridge name.
-    pub sources: Incumbents,
+    pub(crate) sources: Incumbents,
     /// External ports for which an earlier release may have written `Static_MAC_Binding` rows
     /// without an ownership mark. This release never adds to the list; it clears it once those rows
     /// are replaced or deleted.
-    pub static_ports: BTreeSet<Arc<str>>,
+    pub(crate) static_ports: BTreeSet<Arc<str>>,
 }
 
 /// The port flags and FDB entries that the agent has changed on one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BridgeState {
+pub(crate) struct BridgeState {
     /// Names of ports whose no-flood flag was clear before we set it.
-    pub no_flood_set: BTreeSet<String>,
+    pub(crate) no_flood_set: BTreeSet<String>,
     /// Names of ports whose no-flood flag was set before we cleared it.
-    pub no_flood_cleared: BTreeSet<String>,
+    pub(crate) no_flood_cleared: BTreeSet<String>,
     /// The static FDB entries that we added, including those that replaced another program's.
-    pub static_fdb: BTreeSet<FdbEntry>,
+    pub(crate) static_fdb: BTreeSet<FdbEntry>,
     /// Other programs' static FDB entries that we replaced because they pointed to a different
     /// port.
-    pub static_fdb_replaced: BTreeSet<FdbEntry>,
+    pub(crate) static_fdb_replaced: BTreeSet<FdbEntry>,
 }
 
 /// One static entry of a bridge's forwarding database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct FdbEntry {
+pub(crate) struct FdbEntry {
     /// The entry's MAC.
-    pub mac: Mac,
+    pub(crate) mac: Mac,
     /// VLAN ID, 0 = none.
-    pub vlan: u16,
+    pub(crate) vlan: u16,
     /// The port name as passed to `fdb/add`. For LOCAL, this is the bridge name.
-    pub port: String,
+    pub(crate) port: String,
 }
 
 impl FdbEntry {
     /// Whether both entries have the same MAC and VLAN, so that only one of them can be installed.
     #[must_use]
-    pub fn has_same_key(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_key(&self, other: &Self) -> bool {
         (self.mac, self.vlan) == (other.mac, other.vlan)
     }
 }
@@ -154,7 +154,7 @@ impl StateFile {
 
     /// Renames a damaged file to `state.json.damaged`, and returns and clears
     /// [`StateFile::damage`]. The caller must hold the node's lock.
-    pub fn back_up_if_damaged(&self) -> Option<String> {
+    pub(crate) fn back_up_if_damaged(&self) -> Option<String> {
         let mut shared = self.shared();
         let damage = shared.damage.take()?;
         let backup = shared.path.with_extension("json.damaged");
@@ -178,7 +178,7 @@ impl StateFile {
 
     /// Our recorded changes to one bridge; empty for an unknown bridge.
     #[must_use]
-    pub fn bridge(&self, name: &str) -> BridgeState {
+    pub(crate) fn bridge(&self, name: &str) -> BridgeState {
         let shared = self.shared();
         shared.state.bridges.get(name).cloned().unwrap_or_default()
     }
@@ -190,14 +190,14 @@ impl StateFile {
     ///
     /// # Errors
     /// If the file cannot be written, in which case the record is left unchanged.
-    pub fn record(&self, name: &str, bridge: BridgeState) -> Result<(), StateError> {
+    pub(crate) fn record(&self, name: &str, bridge: BridgeState) -> Result<(), StateError> {
         self.shared()
             .change_or_revert(|state| state.set_bridge(name, bridge))
     }
 
     /// Replaces a bridge's record after the bridge has been changed. Write failures are only
     /// logged, since it is harmless for the file to list changes that were already undone.
-    pub fn record_applied(&self, name: &str, bridge: BridgeState) {
+    pub(crate) fn record_applied(&self, name: &str, bridge: BridgeState) {
         let written = self.shared().change(|state| state.set_bridge(name, bridge));
         if let Err(error) = written {
             tracing::debug!(%error, "cannot update the state file; it still lists changes that were reverted");
@@ -206,7 +206,7 @@ impl StateFile {
 
     /// Whether steering and mirroring are paused.
     #[must_use]
-    pub fn paused(&self) -> bool {
+    pub(crate) fn paused(&self) -> bool {
         self.shared().state.paused
     }
 
@@ -220,7 +220,7 @@ impl StateFile {
 
     /// The source router that was last chosen for each bridge.
     #[must_use]
-    pub fn sources(&self) -> Incumbents {
+    pub(crate) fn sources(&self) -> Incumbents {
         self.shared().state.sources.clone()
     }
 
@@ -228,14 +228,14 @@ impl StateFile {
     ///
     /// # Errors
     /// If the file cannot be written. The sources still apply to this run.
-    pub fn set_sources(&self, sources: Incumbents) -> Result<(), StateError> {
+    pub(crate) fn set_sources(&self, sources: Incumbents) -> Result<(), StateError> {
         self.shared().change(|state| state.sources = sources)
     }
 
     /// The external ports at which an earlier release may have written `Static_MAC_Binding` rows
     /// without our ownership mark.
     #[must_use]
-    pub fn static_ports(&self) -> BTreeSet<Arc<str>> {
+    pub(crate) fn static_ports(&self) -> BTreeSet<Arc<str>> {
         self.shared().state.static_ports.clone()
     }
 
@@ -243,7 +243,7 @@ impl StateFile {
     ///
     /// # Errors
     /// If the file cannot be written, in which case the ports are left unchanged.
-    pub fn set_static_ports(&self, ports: BTreeSet<Arc<str>>) -> Result<(), StateError> {
+    pub(crate) fn set_static_ports(&self, ports: BTreeSet<Arc<str>>) -> Result<(), StateError> {
         self.shared()
             .change_or_revert(|state| state.static_ports = ports)
     }

@@ -6,7 +6,7 @@ pub(crate) mod bundle;
 pub mod capture;
 pub(crate) mod client;
 pub mod commands;
-pub mod databases;
+pub(crate) mod databases;
 pub mod output;
 mod signals;
 

@@ -24,9 +24,9 @@ const DEFAULT_PRIORITY: u16 = 32768;
 #[error("cannot read the flow {line:?}: {problem}")]
 pub struct ParseFlowError {
     /// The offending input.
-    pub line: String,
+    pub(crate) line: String,
     /// A description of the problem.
-    pub problem: String,
+    pub(crate) problem: String,
 }
 
 /// Parses the output of `ovs-ofctl --no-names dump-flows` for any OpenFlow version.

@@ -81,13 +81,13 @@ pub(super) fn put_config(meter: u32, rate: u32, to: &mut impl BufMut) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MeterConfig {
     /// The meter's ID.
-    pub number: u32,
+    pub(crate) number: u32,
     /// The first band's rate in packets per second, or `None` if the meter uses kbit/s or doesn't
     /// have any bands.
-    pub packet_rate: Option<u32>,
+    pub(crate) packet_rate: Option<u32>,
     /// Whether the meter has exactly the settings that this crate uses for
     /// [`Action::MeteredController`].
-    pub is_for_packet_ins: bool,
+    pub(crate) is_for_packet_ins: bool,
 }
 
 /// Decodes the next entry of a meter config reply.

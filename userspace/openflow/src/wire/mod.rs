@@ -21,8 +21,7 @@ mod tests;
 mod writer;
 
 pub use message::{Message, Received};
-pub use meter::MeterConfig;
-pub use reader::WireError;
+pub(crate) use reader::WireError;
 pub(crate) use request::{Events, Request};
 pub(crate) use writer::EncodeError;
 

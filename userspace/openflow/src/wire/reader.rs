@@ -5,7 +5,7 @@
 #[error("{what} is truncated or inconsistent")]
 pub struct WireError {
     /// The structure that cannot be read.
-    pub what: &'static str,
+    pub(crate) what: &'static str,
 }
 
 /// A cursor over the unread bytes of one structure.

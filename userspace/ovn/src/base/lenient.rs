@@ -23,7 +23,7 @@ where
 ///
 /// # Errors
 /// If the input is not a map, or any value is not a valid `V`, even under an unknown key.
-pub fn known_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+pub(crate) fn known_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,
     K: DeserializeOwned + Ord,

@@ -2,4 +2,4 @@
 
 pub mod lenient;
 pub mod time;
-pub mod timers;
+pub(crate) mod timers;

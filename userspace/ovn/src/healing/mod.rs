@@ -21,9 +21,10 @@ mod repairs;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::outputs::Output;
 pub use self::{
     egress_ips::{Assignment, Assignments, ObjectNames, ObjectQuery, drops_announcements},
     healer::Healer,
     inputs::{Node, Peers, SendResult},
-    outputs::{ForeignSource, Frame, Output, Repair, SilentEgressIp, Via},
+    outputs::{ForeignSource, Frame, Repair, SilentEgressIp, Via},
 };

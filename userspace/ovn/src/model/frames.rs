@@ -90,7 +90,7 @@ impl NeighbourMessage {
     /// Builds an ARP request or NS for `ip`, unicast from this node to `mac`. Returns `None` if the
     /// node lacks an address in that family.
     #[must_use]
-    pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
+    pub(crate) fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
         Self::request(group, ip)?.to_frame_for(mac)
     }
 
@@ -103,7 +103,7 @@ impl NeighbourMessage {
 
     /// Creates an ARP request or NS for `ip` from this node. Returns `None` if the node lacks an
     /// address in that family.
-    pub fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
+    pub(crate) fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
         Some(Self {
             message: match ip {
                 IpAddr::V4(_) => Message::ArpRequest,

@@ -44,7 +44,7 @@ impl Prefix {
     /// its IPv4 broadcast address (RFC 919). Always false for IPv4 /31 and /32, and IPv6 /127 and
     /// /128.
     #[must_use]
-    pub fn is_reserved(self, address: IpAddr) -> bool {
+    pub(crate) fn is_reserved(self, address: IpAddr) -> bool {
         let (bits, width) = bits_and_width(address);
         let mask = self.host_mask(width);
         let host = bits & mask;

@@ -30,7 +30,7 @@ pub struct Route {
 impl Route {
     /// Parses a row, assuming the main routing table and no BFD. Returns `None` if the next hop is
     /// invalid, since northd ignores such routes.
-    pub fn parse(row: &StaticRoute) -> Option<Self> {
+    pub(crate) fn parse(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,
             text => {

@@ -31,7 +31,7 @@ impl NeighbourTable {
     }
 
     /// Turns healing on, with this interval between the probes of a next hop, or off.
-    pub fn set_healing(&mut self, interval_ms: Option<u64>, view: &impl View, now: Millis) {
+    pub(crate) fn set_healing(&mut self, interval_ms: Option<u64>, view: &impl View, now: Millis) {
         if self.next_hops.interval_ms == interval_ms {
             return;
         }
@@ -44,7 +44,12 @@ impl NeighbourTable {
 
     /// Returns the neighbours that the routers reach at the path's MAC: the destination itself, or
     /// else next hops. The result is empty if no router uses that MAC, as when only the host does.
-    pub fn neighbours_on_path(&mut self, path: Path, view: &impl View, now: Millis) -> Vec<IpAddr> {
+    pub(crate) fn neighbours_on_path(
+        &mut self,
+        path: Path,
+        view: &impl View,
+        now: Millis,
+    ) -> Vec<IpAddr> {
         self.next_hops.refresh_macs(view, now);
         let (ip, mac) = path;
         if !ip.is_unspecified() && view.macs_in_use(ip).contains(&mac) {
@@ -55,7 +60,7 @@ impl NeighbourTable {
 
     /// Handles a report that `path` has no answers from its own MAC. `ip` is one of the
     /// [neighbours on that path](Self::neighbours_on_path).
-    pub fn on_silence(&mut self, ip: IpAddr, path: Path, view: &impl View, now: Millis) {
+    pub(crate) fn on_silence(&mut self, ip: IpAddr, path: Path, view: &impl View, now: Millis) {
         let traffic = view.traffic(path).unwrap_or_default();
         let Some(since) = traffic.silent_since.filter(|_| self.is_healing()) else {
             return;
@@ -83,7 +88,7 @@ impl NeighbourTable {
 
     /// Checks `ip` if routers send to another MAC than the announced one or the host's, even if that
     /// MAC answers.
-    pub fn compare_rows(&mut self, ip: IpAddr, view: &impl View, now: Millis) {
+    pub(crate) fn compare_rows(&mut self, ip: IpAddr, view: &impl View, now: Millis) {
         // Without evidence, any row may be in use.
         let is_in_use = |path| view.traffic(path).is_none_or(|seen| seen.is_in_use(now));
         self.check_outdated_rows(ip, is_in_use, view, now);
@@ -143,7 +148,7 @@ impl NeighbourTable {
     }
 
     /// Runs the timers that are due.
-    pub fn poll(&mut self, view: &impl View, now: Millis) {
+    pub(crate) fn poll(&mut self, view: &impl View, now: Millis) {
         while let Some(ip) = self.timers.pop(now) {
             let mut entry = self.entry(ip);
             if entry.is_idle() && entry.expires_at <= now {
@@ -180,14 +185,14 @@ impl NeighbourTable {
 
     /// Returns when to call [`poll`](Self::poll) next, or `None` if idle.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Millis> {
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
         let deadlines = [self.timers.next_deadline(), self.next_hops.next_deadline()];
         deadlines.into_iter().flatten().min()
     }
 
     /// Returns whether the next frame of `probe` is still needed, and records that it is sent.
     /// `is_first` is set for the probe's first frame.
-    pub fn on_send(
+    pub(crate) fn on_send(
         &mut self,
         probe: &Probe,
         is_first: bool,
@@ -323,7 +328,7 @@ impl NeighbourTable {
         self.on_event(ip, Event::Check(mac, probe.trigger), view, now);
     }
 
-    pub fn is_next_hop(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
         self.next_hops.contains(ip)
     }
 
@@ -358,7 +363,7 @@ impl NeighbourTable {
     }
 
     /// Whether a whole check of `mac` has ended without its reply.
-    pub fn has_failed(&self, ip: IpAddr, mac: Mac) -> bool {
+    pub(crate) fn has_failed(&self, ip: IpAddr, mac: Mac) -> bool {
         self.entry(ip).failed_at(mac).is_some() || self.is_replaced(ip, mac)
     }
 

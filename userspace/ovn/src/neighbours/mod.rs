@@ -34,9 +34,13 @@ mod transitions;
 
 pub use self::{
     candidates::MISSED_ANNOUNCEMENT_MS,
-    inputs::{Announcement, Event, OtherClaim, Path, StaticBinding, Stray, Traffic, Trigger, View},
-    outputs::{Class, Decision, Move, Probe, Rank, Target, Update},
+    inputs::{Announcement, Event, OtherClaim, Path, StaticBinding, Stray, Traffic, View},
+    outputs::{Decision, Update},
     table::NeighbourTable,
+};
+pub(crate) use self::{
+    inputs::Trigger,
+    outputs::{Class, Move, Probe, Rank, Target},
 };
 pub(crate) use self::{
     inputs::end_of_delay,

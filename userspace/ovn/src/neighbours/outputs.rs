@@ -19,7 +19,7 @@ pub(crate) const REPLY_WINDOW_MS: u64 = 2_000;
 
 /// An address, and the destination MAC of the probes for it. The broadcast MAC stands for requests
 /// to all hosts.
-pub type Target = (IpAddr, Mac);
+pub(crate) type Target = (IpAddr, Mac);
 
 /// Something that the table's owner must pass on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Decision {
     }
 
     /// The MAC to write into the source's row, if any.
-    pub const fn source_mac(self) -> Option<Mac> {
+    pub(crate) const fn source_mac(self) -> Option<Mac> {
         match self {
             Self::Pending(_) => None,
             Self::Use(mac) | Self::Keep(mac) | Self::Split { source: mac, .. } => Some(mac),
@@ -83,12 +83,12 @@ impl Decision {
     }
 
     /// Whether the source's row may hold a MAC that the followers must not use.
-    pub const fn is_pinned(self) -> bool {
+    pub(crate) const fn is_pinned(self) -> bool {
         !matches!(self, Self::Use(_))
     }
 
     /// Whether the source and the followers may have different MACs on purpose.
-    pub const fn is_disputed(self) -> bool {
+    pub(crate) const fn is_disputed(self) -> bool {
         matches!(self, Self::Pending(_) | Self::Split { .. })
     }
 }
@@ -96,18 +96,18 @@ impl Decision {
 /// An address that has left a MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    pub ip: IpAddr,
-    pub old_mac: Mac,
-    pub new_mac: Mac,
-    pub at: Millis,
+    pub(crate) ip: IpAddr,
+    pub(crate) old_mac: Mac,
+    pub(crate) new_mac: Mac,
+    pub(crate) at: Millis,
     /// When the first packet or probe went unanswered. `None` if no check has found a fault.
-    pub silent_since: Option<Millis>,
+    pub(crate) silent_since: Option<Millis>,
 }
 
 /// The priority of a probe. `NextHop` and `Interrupted` go first, `Replaced` goes last, and the
 /// other classes take turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub(crate) enum Class {
     /// A next hop has become silent.
     NextHop,
     /// Two-way traffic has stopped.
@@ -126,7 +126,7 @@ pub enum Class {
 
 /// Orders probes within a class. Earlier variants are served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
+pub(crate) enum Rank {
     /// Probing has been in progress since the given time.
     Started(Millis),
     /// Traffic was steady. Served newest first, to avoid queueing behind a scan.
@@ -148,21 +148,21 @@ impl Rank {
 /// A series of requests for one [`Target`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    pub target: Target,
+    pub(crate) target: Target,
     pub(crate) trigger: Trigger,
-    pub class: Class,
+    pub(crate) class: Class,
     pub(crate) rank: Rank,
     /// The earliest time for the first frame.
     pub(crate) not_before: Millis,
     /// How many frames to send before giving up.
-    pub frames: u8,
+    pub(crate) frames: u8,
     /// How long to wait for a reply to each frame (RetransTimer in RFC 4861).
     pub(crate) retransmit_ms: u64,
 }
 
 impl Probe {
     /// Creates three probes that may start at once, [`FRAME_GAP_MS`] apart.
-    pub const fn new(target: Target, trigger: Trigger, class: Class, now: Millis) -> Self {
+    pub(crate) const fn new(target: Target, trigger: Trigger, class: Class, now: Millis) -> Self {
         Self {
             target,
             trigger,

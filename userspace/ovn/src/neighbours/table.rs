@@ -40,12 +40,12 @@ pub struct NeighbourTable {
 
 impl NeighbourTable {
     /// Drains the probes and decisions, in the order in which they were made.
-    pub fn take_updates(&mut self) -> Vec<Update> {
+    pub(crate) fn take_updates(&mut self) -> Vec<Update> {
         mem::take(&mut self.updates)
     }
 
     /// Applies an event to an address.
-    pub fn on_event(&mut self, ip: IpAddr, seen: Event, view: &impl View, now: Millis) {
+    pub(crate) fn on_event(&mut self, ip: IpAddr, seen: Event, view: &impl View, now: Millis) {
         if seen
             .sender()
             .is_some_and(|mac| mac == Mac::BROADCAST || mac.is_zero())
@@ -305,7 +305,7 @@ impl NeighbourTable {
 
     /// Records a request that would not have been sent without the agent. Its replies are stray
     /// frames, because a proxy may reply too.
-    pub fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
+    pub(crate) fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
         let mut entry = self.entry(ip);
         entry.requested_at = Some(now);
         entry.last_sender = None;
@@ -334,7 +334,7 @@ impl NeighbourTable {
     }
 
     /// Returns the MAC that the host must keep for `ip`: the announced one, or else its own.
-    pub fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
+    pub(crate) fn host_mac(&self, ip: IpAddr, view: &impl View, now: Millis) -> Option<Mac> {
         let entry = self.entry(ip);
         let announced = entry.announcements.announced(ip, view, now);
         announced.or_else(|| entry.host_mac(ip, view, now))
@@ -346,7 +346,7 @@ impl NeighbourTable {
     }
 
     /// Forgets everything about `ip`, because its Node object has changed.
-    pub fn forget(&mut self, ip: IpAddr) {
+    pub(crate) fn forget(&mut self, ip: IpAddr) {
         let Some(Entry { state, .. }) = self.entries.remove(&ip) else {
             return;
         };
@@ -362,13 +362,13 @@ impl NeighbourTable {
 
     /// Returns the current decision for `ip`, or `None` if the routers use their rows.
     #[must_use]
-    pub fn decision(&self, ip: IpAddr) -> Option<Decision> {
+    pub(crate) fn decision(&self, ip: IpAddr) -> Option<Decision> {
         self.entries.get(&ip)?.state.decision()
     }
 
     /// Returns the state of `ip`.
     #[cfg(test)]
-    pub fn state(&self, ip: IpAddr) -> impl std::fmt::Debug + Copy + PartialEq + use<> {
+    pub(crate) fn state(&self, ip: IpAddr) -> impl std::fmt::Debug + Copy + PartialEq + use<> {
         self.entries
             .get(&ip)
             .map_or(State::Stale, |entry| entry.state)

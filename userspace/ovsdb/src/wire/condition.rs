@@ -39,11 +39,11 @@ pub enum Function {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Clause {
     /// The column's name.
-    pub column: Cow<'static, str>,
+    pub(crate) column: Cow<'static, str>,
     /// The comparison operator.
-    pub function: Function,
+    pub(crate) function: Function,
     /// The value that the column is compared with.
-    pub value: Datum,
+    pub(crate) value: Datum,
 }
 
 impl Clause {
@@ -68,7 +68,7 @@ impl Clause {
     /// Returns a clause that matches the row with this UUID. The server finds it without a table
     /// scan.
     #[must_use]
-    pub fn row(uuid: Uuid) -> Self {
+    pub(crate) fn row(uuid: Uuid) -> Self {
         Self::equal("_uuid", Atom::Uuid(uuid))
     }
 }

@@ -337,17 +337,17 @@ pub(crate) fn host_name() -> String {
 #[serde(default)]
 pub(crate) struct DatabaseStatus {
     /// Whether a snapshot has arrived at least once.
-    pub synced: bool,
+    pub(crate) synced: bool,
     /// Whether the database is currently connected.
-    pub connected: bool,
+    pub(crate) connected: bool,
     /// The most recent connection error. Not cleared on reconnect.
-    pub last_error: Option<String>,
+    pub(crate) last_error: Option<String>,
     /// How many times the connection was lost.
-    pub disconnects: u64,
+    pub(crate) disconnects: u64,
     /// How many connections and connection attempts have failed, by
     /// [`SessionError::cause`](neighsteer_ovsdb::error::SessionError::cause).
     #[serde(deserialize_with = "static_str::keys")]
-    pub reconnects: BTreeMap<StaticStr, u64>,
+    pub(crate) reconnects: BTreeMap<StaticStr, u64>,
 }
 
 /// The gateway routers that share one bridge.
@@ -355,32 +355,32 @@ pub(crate) struct DatabaseStatus {
 #[serde(default)]
 pub(crate) struct GroupStatus {
     /// The bridge's name.
-    pub bridge: String,
+    pub(crate) bridge: String,
     /// The MAC that the gateway routers share.
-    pub bridge_mac: Mac,
+    pub(crate) bridge_mac: Mac,
     /// A description and suggested fix if the bridge's own port and the routers have different
     /// MACs.
-    pub mac_trouble: Option<String>,
+    pub(crate) mac_trouble: Option<String>,
     /// The port facing the host: `LOCAL`, or the representor name on a DPU.
-    pub host: String,
+    pub(crate) host: String,
     /// Ports that receive external frames, starting with the uplink.
-    pub external_ingress_ports: Vec<String>,
+    pub(crate) external_ingress_ports: Vec<String>,
     /// The uplink and the interfaces behind it; `None` if the uplink is a single network interface.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub uplink_path: Option<String>,
+    pub(crate) uplink_path: Option<String>,
     /// Why the uplink configuration prevents eBPF programs from counting frames. `None` does not
     /// imply that a program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub not_counted: Option<String>,
+    pub(crate) not_counted: Option<String>,
     /// Why invalid frames still reach the bridge even though dropping is enabled.
     #[serde(deserialize_with = "static_str::option")]
-    pub no_drop: Option<StaticStr>,
+    pub(crate) no_drop: Option<StaticStr>,
     /// The gateway router that ARP and NDP frames are steered to.
-    pub source: String,
+    pub(crate) source: String,
     /// Gateway routers that the source's bindings are mirrored to.
-    pub followers: Vec<String>,
+    pub(crate) followers: Vec<String>,
     /// Maps each router name to its Kubernetes network name.
-    pub networks: BTreeMap<String, String>,
+    pub(crate) networks: BTreeMap<String, String>,
 }
 
 impl Default for GroupStatus {

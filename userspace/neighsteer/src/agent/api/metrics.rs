@@ -300,7 +300,7 @@ type Sample = (Vec<String>, f64);
 
 /// A snapshot of metric values.
 #[derive(Clone, Debug, Default)]
-pub struct Samples(BTreeMap<&'static str, Vec<Sample>>);
+pub(crate) struct Samples(BTreeMap<&'static str, Vec<Sample>>);
 
 impl Samples {
     /// Collects metrics from the agent status, along with process CPU time and memory usage.
@@ -434,7 +434,7 @@ impl Samples {
 
     /// Adds `value` to a series, and creates the series if needed. `labels` are the label values,
     /// in the metric's order.
-    pub fn add<const N: usize>(&mut self, metric: Metric, labels: [&str; N], value: f64) {
+    pub(crate) fn add<const N: usize>(&mut self, metric: Metric, labels: [&str; N], value: f64) {
         debug_assert_eq!(metric.labels.len(), N, "{}", metric.name);
         let labels = labels.map(ToOwned::to_owned).to_vec();
         let samples = self.0.entry(metric.name).or_default();
@@ -448,7 +448,7 @@ impl Samples {
     ///
     /// # Errors
     /// Never fails in practice, since the output is written to a string.
-    pub fn text(self) -> Result<String, fmt::Error> {
+    pub(crate) fn text(self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
         let mut text = String::new();

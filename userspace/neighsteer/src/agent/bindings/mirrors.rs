@@ -85,7 +85,7 @@ impl Mirrors {
 
     /// Returns `true` if the source on any bridge has a row for `ip`.
     #[must_use]
-    pub fn source_has_binding(&self, ip: IpAddr) -> bool {
+    pub(crate) fn source_has_binding(&self, ip: IpAddr) -> bool {
         self.set
             .mirrors
             .values()

@@ -5,7 +5,7 @@
 //! network. The others (its followers) depend on the agent to learn their neighbours' MACs.
 
 pub mod mirrors;
-pub mod node_ips;
+pub(crate) mod node_ips;
 pub(crate) mod obstacle;
 pub(crate) mod redirector;
 pub(crate) mod resolvers;

@@ -53,14 +53,14 @@ pub(crate) const ADD_OWN_NODE: &str =
 /// Watches the Node objects, and maintains the followers' `Static_MAC_Binding` rows for the nodes'
 /// IPs.
 #[derive(Debug)]
-pub struct NodeBindings {
+pub(crate) struct NodeBindings {
     config: NodeConfig,
     /// [`Model::node_name`] as of the last `update_node_name`.
     node_name: Option<String>,
     /// `None` if no node source is configured, in which case rows from previous runs are withdrawn.
     feed: Option<NodeFeed>,
     /// The northbound `Static_MAC_Binding` rows.
-    pub rows: StaticRows,
+    pub(crate) rows: StaticRows,
     /// The MAC that each node's static bindings get.
     pub(crate) macs: NodeMacs,
     /// Following a failover requires the eBPF program. Packet-ins are metered, so a spoofer could
@@ -89,13 +89,13 @@ pub struct NodeBindings {
 
 /// The addresses on a bridge that its mirror does not copy to all followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeIps {
+pub(crate) struct NodeIps {
     /// Addresses the mirror skips: this node's own, and any that every follower has or will soon
     /// have a static binding for.
-    pub not_mirrored: BTreeSet<IpAddr>,
+    pub(crate) not_mirrored: BTreeSet<IpAddr>,
     /// Node addresses whose static bindings await confirmation. They aren't copied to all followers
     /// yet, because the source's first row for a node arrives before that confirmation.
-    pub asked: BTreeSet<IpAddr>,
+    pub(crate) asked: BTreeSet<IpAddr>,
 }
 
 impl NodeIps {
@@ -108,32 +108,32 @@ impl NodeIps {
 /// Status of the node IP bindings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeBindingsStatus {
+pub(crate) struct NodeBindingsStatus {
     /// Status of the node source, if one is configured.
-    pub source: Option<SourceStatus>,
+    pub(crate) source: Option<SourceStatus>,
     /// Whether followers use static bindings for node IPs or resolve them dynamically. `None` until
     /// the Node objects have been read.
     #[serde(deserialize_with = "neighsteer_ovn::base::lenient::or_default")]
-    pub strategy: Option<Strategy>,
+    pub(crate) strategy: Option<Strategy>,
     /// Why this strategy was chosen.
-    pub why: Option<String>,
+    pub(crate) why: Option<String>,
     /// Problems with Node and `UplinkState` objects, plus the first few foreign rows that conflict
     /// with ours.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Whether `--keep-rows` is preserving our static bindings even though steering is disabled.
-    pub keep_rows: bool,
+    pub(crate) keep_rows: bool,
     /// Whether rows from a previous run are being deleted because no node source is configured.
-    pub withdraws: bool,
+    pub(crate) withdraws: bool,
     /// State of the northbound static binding lock for this chassis. `Unknown` until the lock is
     /// requested.
     #[serde(deserialize_with = "neighsteer_ovn::base::lenient::or_default")]
-    pub lock: LockState,
+    pub(crate) lock: LockState,
     /// The northbound `Static_MAC_Binding` rows.
-    pub static_rows: statics::Status,
+    pub(crate) static_rows: statics::Status,
     /// Always `None`: static bindings no longer depend on the state file.
-    pub state_error: Option<String>,
+    pub(crate) state_error: Option<String>,
     /// Number of static bindings received with an invalid `logical_port` since startup.
-    pub bad_rows: u64,
+    pub(crate) bad_rows: u64,
 }
 
 impl NodeBindings {
@@ -228,7 +228,7 @@ impl NodeBindings {
 
     /// Returns the DPU host's IPv4 address from this node's Node object.
     #[must_use]
-    pub fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
+    pub(crate) fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
         let name = own_node(&inventory, topology, self.node_name.as_deref())?;
         match inventory.nodes.get(name)?.dpu_host?.address {
@@ -243,7 +243,7 @@ impl NodeBindings {
     ///
     /// # Errors
     /// Fails if the node source task has exited.
-    pub async fn next(&mut self) -> Result<bool, SourceEnded> {
+    pub(crate) async fn next(&mut self) -> Result<bool, SourceEnded> {
         tokio::select! {
             biased;
             event = self.rows.next_write_event() => {
@@ -267,7 +267,7 @@ impl NodeBindings {
     ///
     /// The rest of our rows are deleted if `steering` is off, there is no node source, or the
     /// strategy is `Strategy::Asked` (followers resolve node IPs on demand).
-    pub fn plan(&mut self, model: &Model, steering: bool, is_active: impl Fn(&str) -> bool) {
+    pub(crate) fn plan(&mut self, model: &Model, steering: bool, is_active: impl Fn(&str) -> bool) {
         self.update_node_name(model);
         let rows = model.rows();
         let topology = model.topology();
@@ -393,7 +393,7 @@ impl NodeBindings {
     /// Returns the node IPs that the mirror on `bridge` doesn't copy to all followers. Empty until
     /// the nodes are known.
     #[must_use]
-    pub fn node_ips(&self, bridge: &str) -> NodeIps {
+    pub(crate) fn node_ips(&self, bridge: &str) -> NodeIps {
         let (Some(bindings), Some((strategy, _))) = (self.for_bridge(bridge), &self.strategy)
         else {
             return NodeIps::default();
@@ -418,7 +418,7 @@ impl NodeBindings {
 
     /// Returns the desired bindings for `bridge`, including unconfirmed ones.
     #[must_use]
-    pub fn for_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
+    pub(crate) fn for_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.wanted.as_ref()?.bridges.get(bridge)
     }
 
@@ -441,7 +441,7 @@ impl NodeBindings {
     /// Returns the name of the Node object for this chassis, falling back to the one identified by
     /// `--node-name` or `host-k8s-nodename`. Returns `None` if neither is found.
     #[must_use]
-    pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
+    pub(crate) fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
         own_node(&inventory, topology, self.node_name.as_deref()).cloned()
     }
@@ -450,7 +450,7 @@ impl NodeBindings {
     ///
     /// Returns `true` if rows and mirrors need replanning, either because this call or
     /// `observe_macs` changed something or because the northbound connection went up or down.
-    pub fn sync_with_rows(&mut self) -> bool {
+    pub(crate) fn sync_with_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
         let needs_replan = self
             .rows
@@ -490,7 +490,7 @@ impl NodeBindings {
 
     /// Returns the node source and static binding status for `status`.
     #[must_use]
-    pub fn status(&self) -> NodeBindingsStatus {
+    pub(crate) fn status(&self) -> NodeBindingsStatus {
         let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);
         let conflicts = self
             .rows

@@ -14,7 +14,7 @@ use neighsteer_ovsdb::{
 
 /// The values of `logical_port` for which one table's rows are monitored.
 #[derive(Debug)]
-pub struct CoveredPorts {
+pub(crate) struct CoveredPorts {
     table: &'static str,
     ports: BTreeSet<Arc<str>>,
     /// The values of `ip` for which the rows of all ports are monitored.
@@ -26,7 +26,7 @@ pub struct CoveredPorts {
 impl CoveredPorts {
     /// Starts with no ports. The monitor's initial condition for `table` must select no rows, too.
     #[must_use]
-    pub const fn new(table: &'static str) -> Self {
+    pub(crate) const fn new(table: &'static str) -> Self {
         Self {
             table,
             ports: BTreeSet::new(),
@@ -40,7 +40,7 @@ impl CoveredPorts {
     ///
     /// # Errors
     /// If the monitor does not cover the table.
-    pub fn cover(
+    pub(crate) fn cover(
         &mut self,
         client: &Client,
         ports: BTreeSet<Arc<str>>,
@@ -72,7 +72,7 @@ impl CoveredPorts {
 
     /// Call this with a batch's `conditions` after applying its changes. Returns `true` if the
     /// batch delivered the last outstanding rows.
-    pub fn on_batch_applied(&mut self, generation: u64) -> bool {
+    pub(crate) fn on_batch_applied(&mut self, generation: u64) -> bool {
         let is_reached = self
             .waiting_for
             .is_some_and(|awaited| generation >= awaited);
@@ -89,7 +89,7 @@ impl CoveredPorts {
 
     /// Whether all rows of the covered ports have arrived.
     #[must_use]
-    pub const fn has_all_rows(&self) -> bool {
+    pub(crate) const fn has_all_rows(&self) -> bool {
         self.waiting_for.is_none()
     }
 }

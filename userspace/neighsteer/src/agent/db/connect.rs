@@ -66,11 +66,11 @@ enum Role {
 
 /// A monitored database connection.
 #[derive(Debug)]
-pub struct MonitoredDatabase {
+pub(crate) struct MonitoredDatabase {
     /// Which of the three databases this is.
-    pub database: Database,
+    pub(crate) database: Database,
     /// Sends transactions.
-    pub client: Client,
+    pub(crate) client: Client,
     monitor: Monitor,
     task: JoinHandle<()>,
     pub(crate) remotes: Vec<Remote>,
@@ -142,7 +142,7 @@ impl MonitoredDatabase {
     ///
     /// # Errors
     /// If the connection task has exited.
-    pub async fn next(&mut self) -> anyhow::Result<Event> {
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Event> {
         let database = self.database.name();
         let event = self.monitor.next().await;
         event.with_context(|| format!("the task that monitors database {database} has ended"))
@@ -286,15 +286,15 @@ fn is_fatal(error: &SessionError, wait_for_server: bool) -> bool {
 
 /// Connections to all three databases, each of which has delivered its initial snapshot.
 #[derive(Debug)]
-pub struct Databases {
+pub(crate) struct Databases {
     /// Open_vSwitch.
-    pub ovs: MonitoredDatabase,
+    pub(crate) ovs: MonitoredDatabase,
     /// OVN_Northbound.
-    pub northbound: MonitoredDatabase,
+    pub(crate) northbound: MonitoredDatabase,
     /// OVN_Southbound.
-    pub southbound: MonitoredDatabase,
+    pub(crate) southbound: MonitoredDatabase,
     /// `external_ids:system-id` of the Open_vSwitch row.
-    pub chassis: String,
+    pub(crate) chassis: String,
     /// Whether the southbound remotes come from `ovn-remote` rather than from `--ovn-sb`.
     uses_ovn_remote: bool,
     ovs_run_directory: PathBuf,
@@ -309,7 +309,7 @@ impl Databases {
     ///
     /// # Errors
     /// If a database does not answer, or this node is not an OVN chassis.
-    pub async fn connect(
+    pub(crate) async fn connect(
         connection: &Connection,
         writes_static_rows: bool,
     ) -> anyhow::Result<(Self, [Batch; 3])> {
@@ -347,7 +347,9 @@ impl Databases {
     ///
     /// # Errors
     /// As [`Databases::connect`].
-    pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
+    pub(crate) async fn connect_to_read(
+        connection: &Connection,
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
         let mut ovs = MonitoredDatabase::open_vswitch(connection);
         let max_wait = connection.startup_timeout;
         let wait_for_server = false;
@@ -421,7 +423,7 @@ impl Databases {
 
     /// Reconnects to the southbound database when `ovn-remote` changes, as ovn-controller does.
     /// Does nothing if the value is missing or invalid, or if `--ovn-sb` was passed.
-    pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
+    pub(crate) fn follow_ovn_remote(&mut self, changes: &[Change]) {
         if !self.uses_ovn_remote {
             return;
         }
@@ -444,7 +446,7 @@ impl Databases {
     ///
     /// # Errors
     /// If a connection task has exited or the node's `system-id` has changed.
-    pub async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
+    pub(crate) async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
         tokio::select! {
             // Southbound first: a packet may be waiting for a binding.
             biased;

@@ -32,7 +32,7 @@ const ROUTE_IS_UP: u32 = 1;
 ///
 /// # Errors
 /// If none is configured and no IPv4 default route is found.
-pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
+pub(crate) fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
     if !config.interfaces.is_empty() {
         return Ok(config.interfaces.clone());
     }

@@ -27,7 +27,7 @@ use crate::agent::{
 
 /// The DPU's view of its host: the representors and the host address.
 #[derive(Debug)]
-pub struct HostSide {
+pub(crate) struct HostSide {
     sysfs: PathBuf,
     /// The input for building the topology.
     dpu: Dpu,
@@ -47,17 +47,17 @@ pub struct HostSide {
 
 /// The differences between two tables of interfaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LinkChanges {
+pub(crate) struct LinkChanges {
     /// The old and the new name of each renamed interface.
-    pub renamed: Vec<(Arc<str>, Arc<str>)>,
+    pub(crate) renamed: Vec<(Arc<str>, Arc<str>)>,
     /// Every name that has appeared, has disappeared, or now belongs to another interface.
-    pub names: BTreeSet<Arc<str>>,
+    pub(crate) names: BTreeSet<Arc<str>>,
 }
 
 impl LinkChanges {
     /// Compares two tables.
     #[must_use]
-    pub fn between(before: &LinkTable, after: &LinkTable) -> Self {
+    pub(crate) fn between(before: &LinkTable, after: &LinkTable) -> Self {
         let mut changes = Self::default();
         let indexes: BTreeSet<&u32> = before.keys().chain(after.keys()).collect();
         for index in indexes {
@@ -79,7 +79,7 @@ impl LinkChanges {
 ///
 /// The groups are left unchanged while a sysfs read for a new interface is pending. Call this again
 /// after [`HostSide::finish_sysfs_read`].
-pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
+pub(crate) fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
         let has_unread_interfaces = host.start_sysfs_read(model.rows());
         if has_unread_interfaces {
@@ -94,7 +94,7 @@ pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
 ///
 /// # Errors
 /// As [`HostSide::finish_sysfs_read`].
-pub async fn read_and_rebuild(
+pub(crate) async fn read_and_rebuild(
     model: &mut Model,
     mut host: Option<&mut HostSide>,
 ) -> Result<bool, JoinError> {
@@ -123,7 +123,7 @@ impl HostSide {
     /// Creates the initial state from the configured representors without reading sysfs. Returns
     /// `None` outside DPU mode.
     #[must_use]
-    pub fn from_config(config: &HostConfig) -> Option<Self> {
+    pub(crate) fn from_config(config: &HostConfig) -> Option<Self> {
         (config.mode == NodeMode::Dpu).then(|| Self {
             sysfs: config.sysfs.clone(),
             dpu: Dpu {
@@ -160,7 +160,7 @@ impl HostSide {
 
     /// Whether the groups are out of date, because sysfs is being read for an unknown interface.
     #[must_use]
-    pub const fn has_unread_interfaces(&self) -> bool {
+    pub(crate) const fn has_unread_interfaces(&self) -> bool {
         self.has_unread_interfaces
     }
 
@@ -169,7 +169,7 @@ impl HostSide {
     ///
     /// # Errors
     /// If the helper thread has panicked.
-    pub async fn finish_sysfs_read(&mut self) -> Result<(), JoinError> {
+    pub(crate) async fn finish_sysfs_read(&mut self) -> Result<(), JoinError> {
         let Some(readings) = self.reader.join_next().await else {
             return std::future::pending().await;
         };
@@ -197,7 +197,7 @@ impl HostSide {
     /// Queues unreadable interfaces to be retried on the next rebuild. If `include_non_switch_interfaces` is set,
     /// also queues interfaces without switch attributes, since a driver may add them late. Returns
     /// `true` if anything was queued.
-    pub fn queue_rereads(&mut self, include_non_switch_interfaces: bool) -> bool {
+    pub(crate) fn queue_rereads(&mut self, include_non_switch_interfaces: bool) -> bool {
         let candidates = self.dpu.representors.readings().filter(|(_, reading)| {
             let is_plain = || **reading == Ok(None);
             reading.is_err() || (include_non_switch_interfaces && is_plain())
@@ -207,7 +207,7 @@ impl HostSide {
     }
 
     /// Sets the host's address, which comes from its Node object. Returns whether it has changed.
-    pub fn set_address(&mut self, address: Option<Ipv4Addr>) -> bool {
+    pub(crate) fn set_address(&mut self, address: Option<Ipv4Addr>) -> bool {
         let changed = self.dpu.address != address;
         if changed {
             let address = address.map(|ip| ip.to_string());
@@ -219,7 +219,7 @@ impl HostSide {
 
     /// Replaces the link table and returns what changed. Cached sysfs results for the affected
     /// names are discarded.
-    pub fn on_links_changed(&mut self, links: LinkTable) -> LinkChanges {
+    pub(crate) fn on_links_changed(&mut self, links: LinkTable) -> LinkChanges {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
         representors.retain(|name| !changes.names.contains(name));

@@ -9,23 +9,23 @@ use crate::agent::static_str::{self, StaticStr};
 /// The state of the eBPF program on one interface.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DatapathStatus {
+pub(crate) struct DatapathStatus {
     /// The interface's name.
-    pub interface: String,
+    pub(crate) interface: String,
     /// The direction under which frames that arrive on the interface are counted: `ingress`, or
     /// `egress` for the host's representor on a DPU.
     #[serde(deserialize_with = "static_str::string")]
-    pub direction: StaticStr,
+    pub(crate) direction: StaticStr,
     /// How the program is attached; `None` if it is not.
     #[serde(deserialize_with = "or_default")]
-    pub mode: Option<Mode>,
+    pub(crate) mode: Option<Mode>,
     /// What this interface's program does with invalid frames: `off`, `count`, or, only on an
     /// uplink, `drop`.
     #[serde(deserialize_with = "static_str::string")]
-    pub validate: StaticStr,
+    pub(crate) validate: StaticStr,
     /// The error from the last attach attempt, or a message that the interface does not exist.
     /// `None` on success.
-    pub error: Option<String>,
+    pub(crate) error: Option<String>,
     /// Warnings from attaching the program, such as frames that its counters miss.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }

@@ -1,6 +1,6 @@
 //! Keeps the eBPF programs attached.
 
-pub mod attach;
-pub mod datapath_status;
-pub mod drop_support;
+pub(crate) mod attach;
+pub(crate) mod datapath_status;
+pub(crate) mod drop_support;
 pub(crate) mod no_evidence;

@@ -25,7 +25,7 @@ use super::{host_interfaces::Host, kernel};
 
 /// One reading of the eBPF maps and the kernel's neighbour tables, for all bridges.
 #[derive(Debug)]
-pub struct Reading {
+pub(crate) struct Reading {
     pub(super) bridges: BTreeMap<Arc<str>, BridgeReading>,
     /// When the reading was taken, in `CLOCK_MONOTONIC_COARSE` nanoseconds.
     pub(super) now_ns: u64,

@@ -24,40 +24,40 @@ const VLAN_TAG_OFFSET: usize = 12;
 #[serde(default)]
 pub(crate) struct LoggedEvent {
     /// Sequence number, starting from 1 each time the agent starts.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The event's time, in ms since the epoch.
-    pub at_ms: i64,
+    pub(crate) at_ms: i64,
     /// The bridge.
-    pub bridge: Arc<str>,
+    pub(crate) bridge: Arc<str>,
     /// The interface on which the frame was seen. Empty for redirect events.
-    pub interface: Arc<str>,
+    pub(crate) interface: Arc<str>,
     /// The frame's direction: `ingress` into the node, `egress` out of it.
     #[serde(deserialize_with = "static_str::string")]
-    pub direction: StaticStr,
+    pub(crate) direction: StaticStr,
     /// The kind of frame, such as `arp-reply`; or `redirect-start`, `redirect-end` or `repair`.
     #[serde(deserialize_with = "static_str::string")]
-    pub kind: StaticStr,
+    pub(crate) kind: StaticStr,
     /// The classifier's decision: what steering flows would do with the frame, whether or not they
     /// are installed.
     #[serde(deserialize_with = "static_str::string")]
-    pub decision: StaticStr,
+    pub(crate) decision: StaticStr,
     /// The classifier's notes on the frame. Some mark it as invalid, so that `--validate drop`
     /// drops it.
     #[serde(deserialize_with = "static_str::list")]
-    pub notes: Vec<StaticStr>,
+    pub(crate) notes: Vec<StaticStr>,
     /// The frame's length on the wire, in bytes.
-    pub length: u32,
+    pub(crate) length: u32,
     /// Number of events dropped on this CPU since its previous event, due to rate limiting or a
     /// full buffer.
-    pub lost: u32,
+    pub(crate) lost: u32,
     /// The first bytes of the frame in hex, starting at the destination MAC.
-    pub frame: String,
+    pub(crate) frame: String,
     /// Set for redirect events, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub redirect: Option<redirect::Event>,
+    pub(crate) redirect: Option<redirect::Event>,
     /// Set for stale MAC repairs, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub repair: Option<Repair>,
+    pub(crate) repair: Option<Repair>,
 }
 
 /// The last [`MAX_EVENTS`] entries of `neighsteer events`.

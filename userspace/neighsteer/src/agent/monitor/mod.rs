@@ -20,7 +20,7 @@ pub(crate) mod resubmits;
 mod samples;
 mod services;
 mod southbound;
-pub mod switch;
+pub(crate) mod switch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,7 +60,7 @@ use self::{
     southbound::Southbound,
     switch::{DropTotals, SwitchStats},
 };
-pub use self::{counters::Reading, poller::PollResult};
+pub(crate) use self::{counters::Reading, poller::PollResult};
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
@@ -76,15 +76,15 @@ const STALL_MS: u64 = 4_000;
 /// The topology, mirrors and node addresses that incident detection borrows from the agent's main
 /// loop.
 #[derive(Clone, Copy, Debug)]
-pub struct AgentView<'a> {
+pub(crate) struct AgentView<'a> {
     /// The bridges with their gateway routers.
-    pub topology: &'a Topology,
+    pub(crate) topology: &'a Topology,
     /// The mirror of each bridge; `None` if the agent runs without steering (`--steer` or its
     /// feature gate).
-    pub mirrors: Option<&'a Mirrors>,
+    pub(crate) mirrors: Option<&'a Mirrors>,
     /// The nodes' addresses and MACs; `None` if the agent neither reads Node objects nor manages
     /// static bindings.
-    pub nodes: Option<&'a NodeBindings>,
+    pub(crate) nodes: Option<&'a NodeBindings>,
 }
 
 /// Reads the traffic on a path of the named bridge. Gives `None` if its uplink has no evidence.
@@ -94,9 +94,9 @@ type ReadPath<'a> = &'a dyn Fn(&str, Path) -> Option<Traffic>;
 #[derive(Debug, Default)]
 pub(super) struct Update {
     /// Whether this update read the counters.
-    pub has_new_counters: bool,
+    pub(crate) has_new_counters: bool,
     /// Incidents that opened or closed, excluding any suppressed by the log's rate limit.
-    pub incidents: Vec<Incident>,
+    pub(crate) incidents: Vec<Incident>,
 }
 
 /// A poll result or database event queued for the next update.
@@ -108,7 +108,7 @@ enum Pending {
 
 /// Tracks neighbours and incidents across all bridges.
 #[derive(Debug)]
-pub struct NeighbourMonitor {
+pub(crate) struct NeighbourMonitor {
     clock: Clock,
     pub(crate) poller: Poller,
     pub(super) node_checks: NodeChecks,

@@ -30,7 +30,7 @@ const WARN_AFTER_TICKS: u32 = 15;
 
 /// The result of a background read.
 #[derive(Debug)]
-pub enum PollResult {
+pub(crate) enum PollResult {
     /// It is time to read again.
     Due,
     /// A reading of the eBPF maps.

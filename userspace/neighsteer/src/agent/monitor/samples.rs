@@ -12,7 +12,7 @@ use crate::agent::api::{
 impl NeighbourMonitor {
     /// Adds the incident metrics and the latest frame counts to `samples`.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
-    pub fn sample(&self, samples: &mut Samples) {
+    pub(crate) fn sample(&self, samples: &mut Samples) {
         for cause in Cause::all() {
             let name = cause.to_string();
             let open_incidents = || {

@@ -29,7 +29,7 @@ pub(super) type DropTotals = BTreeMap<u32, u64>;
 
 /// A snapshot of the bridge FDBs and ovn-controller's meters.
 #[derive(Debug, Default)]
-pub struct SwitchStats {
+pub(crate) struct SwitchStats {
     /// The FDB of each bridge that could be read.
     pub(super) fdbs: BTreeMap<Arc<str>, BridgeFdb>,
     /// Cumulative drops per meter, or `None` if the meters were not read.

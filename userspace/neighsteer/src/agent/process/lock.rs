@@ -24,7 +24,7 @@ const SWITCH_LOCKS: &str = "/run/neighsteer";
 
 /// Why a lock could not be taken.
 #[derive(Debug, thiserror::Error)]
-pub enum LockError {
+pub(crate) enum LockError {
     /// Another agent holds the lock.
     #[error(
         "another agent is running on this node (pid {holder}) and holds {path}; stop it first",
@@ -52,14 +52,16 @@ pub enum LockError {
 
 /// Whether `error` means that the file system is full, or this user's quota is exceeded.
 #[must_use]
-pub fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded)
 }
 
 /// The agent's file locks. They are released on drop or when the process exits for any reason.
 #[derive(Debug)]
-pub struct NodeLock(#[expect(dead_code, reason = "open files hold the locks")] Vec<Flock<File>>);
+pub(crate) struct NodeLock(
+    #[expect(dead_code, reason = "open files hold the locks")] Vec<Flock<File>>,
+);
 
 impl NodeLock {
     /// Locks `directory`, creating it if necessary. Also locks the switch at `ovs_run_directory`,
@@ -68,7 +70,10 @@ impl NodeLock {
     /// # Errors
     /// If another process holds either lock, or `directory` cannot be locked. An I/O error on the
     /// switch's lock is only logged.
-    pub fn acquire(directory: &Path, ovs_run_directory: Option<&Path>) -> Result<Self, LockError> {
+    pub(crate) fn acquire(
+        directory: &Path,
+        ovs_run_directory: Option<&Path>,
+    ) -> Result<Self, LockError> {
         Self::acquire_in(Path::new(SWITCH_LOCKS), directory, ovs_run_directory)
     }
 

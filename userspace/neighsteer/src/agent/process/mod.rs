@@ -5,4 +5,4 @@ pub mod lock;
 pub(crate) mod reload;
 pub(crate) mod systemd;
 pub(crate) mod task_thread;
-pub mod watchdog;
+pub(crate) mod watchdog;

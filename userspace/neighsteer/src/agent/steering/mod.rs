@@ -11,7 +11,7 @@
 
 pub(crate) mod lasting;
 mod pending_repairs;
-pub mod reconcile;
+pub(crate) mod reconcile;
 mod record;
 mod shared;
 pub(crate) mod stop;
@@ -25,17 +25,17 @@ use tokio::{
     task::{AbortHandle, JoinSet},
 };
 
-pub use record::BridgeSteering;
+pub(crate) use record::BridgeSteering;
 
 use self::task::BridgeTask;
 use super::state::BridgeState;
 pub(crate) use shared::Managers;
-pub use shared::{Statuses, Steering};
+pub(crate) use shared::{Statuses, Steering};
 
 impl Steering {
     /// Runs one task per bridge in `desired`. Returns when the `desired` sender is dropped or a
     /// task exits unexpectedly.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         self.run_and_report(watch::Sender::default()).await;
     }
 

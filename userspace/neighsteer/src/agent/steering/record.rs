@@ -17,58 +17,58 @@ use crate::agent::{
 /// The steering status of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BridgeSteering {
+pub(crate) struct BridgeSteering {
     /// The bridge's name.
-    pub bridge: String,
+    pub(crate) bridge: String,
     /// Whether the last pass succeeded. This is also `true` when the agent is standing down and has
     /// not installed its plan.
-    pub converged: bool,
+    pub(crate) converged: bool,
     /// Whether the agent is standing down because another program steers the bridge.
-    pub standing_down: bool,
+    pub(crate) standing_down: bool,
     /// Whether installation is on hold until ovnkube-node has installed its flows.
-    pub waits_for_manager: bool,
+    pub(crate) waits_for_manager: bool,
     /// Whether another program is undoing our changes faster than the rate limit lets us repair
     /// them.
-    pub contended: bool,
+    pub(crate) contended: bool,
     /// Whether the flow and port monitors are connected, so that changes are noticed at once.
-    pub watched: bool,
+    pub(crate) watched: bool,
     /// How many flows the agent wants on the bridge.
-    pub flows: usize,
+    pub(crate) flows: usize,
     /// Number of service addresses for which our flows keep ARP requests and NS away from the
     /// followers.
-    pub service_addresses: usize,
+    pub(crate) service_addresses: usize,
     /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them
     /// reach every gateway router.
-    pub service_addresses_over_max: usize,
+    pub(crate) service_addresses_over_max: usize,
     /// Service addresses whose requests bypass all gateway routers, including the source.
     /// Gratuitous ARP is exempt.
     #[serde(skip)]
-    pub bypassed: Arc<BTreeSet<IpAddr>>,
+    pub(crate) bypassed: Arc<BTreeSet<IpAddr>>,
     /// How many ports should have no-flood set.
-    pub no_flood_ports: usize,
+    pub(crate) no_flood_ports: usize,
     /// Comparisons with the plan since startup.
-    pub checks: u64,
+    pub(crate) checks: u64,
     /// Flows added since startup.
-    pub flows_added: u64,
+    pub(crate) flows_added: u64,
     /// Flows we have deleted since startup.
-    pub flows_deleted: u64,
+    pub(crate) flows_deleted: u64,
     /// Our flows deleted or modified by other programs since startup.
-    pub flows_lost: u64,
+    pub(crate) flows_lost: u64,
     /// No-flood flags changed since startup.
-    pub flags_changed: u64,
+    pub(crate) flags_changed: u64,
     /// Static FDB entries added or removed since startup.
-    pub fdb_changed: u64,
+    pub(crate) fdb_changed: u64,
     /// Other programs' flows that have the same table, priority and match as ours. The agent never
     /// modifies them.
-    pub foreign_flows: Vec<String>,
+    pub(crate) foreign_flows: Vec<String>,
     /// Failed passes since startup, excluding passes spent waiting for ovnkube-node's flows.
-    pub failures: u64,
+    pub(crate) failures: u64,
     /// The error from the last pass, which may just be that we are waiting for ovnkube-node. `None`
     /// on success.
-    pub last_error: Option<String>,
+    pub(crate) last_error: Option<String>,
     /// The desired state applied by the last successful pass.
     #[serde(skip)]
-    pub done: Option<DesiredBridge>,
+    pub(crate) done: Option<DesiredBridge>,
 }
 
 impl BridgeSteering {
@@ -76,7 +76,7 @@ impl BridgeSteering {
     /// converged, is not steered by anyone, and has had no flow, flag or FDB changes from the agent
     /// since startup.
     #[must_use]
-    pub const fn is_idle(&self) -> bool {
+    pub(crate) const fn is_idle(&self) -> bool {
         let change_count =
             self.flows_added + self.flows_deleted + self.flags_changed + self.fdb_changed;
         self.converged && !self.standing_down && self.flows == 0 && change_count == 0
@@ -84,7 +84,11 @@ impl BridgeSteering {
 
     /// Updates this status and its counters from the result of reconciling the bridge, and logs
     /// what changed.
-    pub fn record_pass(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
+    pub(crate) fn record_pass(
+        &mut self,
+        desired: &DesiredBridge,
+        result: anyhow::Result<Difference>,
+    ) {
         self.checks += 1;
         self.converged = result.is_ok();
         self.waits_for_manager = result
@@ -194,7 +198,7 @@ impl BridgeSteering {
     }
 
     /// Sets `contended`, and logs when contention begins or ends.
-    pub fn set_contended(&mut self, contended: bool) {
+    pub(crate) fn set_contended(&mut self, contended: bool) {
         let bridge = &self.bridge;
         if contended && !self.contended {
             tracing::warn!(

@@ -10,7 +10,7 @@ use super::record::BridgeSteering;
 use crate::agent::{model::Desired, state::StateFile};
 
 /// The steering status of every bridge, by name.
-pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
+pub(crate) type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
 
 /// How ovnkube-node handles ARP and NDP on each bridge, keyed by bridge name.
 pub(crate) type Managers = BTreeMap<Arc<str>, ManagerBehaviours>;
@@ -18,15 +18,15 @@ pub(crate) type Managers = BTreeMap<Arc<str>, ManagerBehaviours>;
 /// Keeps flows, no-flood flags and static FDB entries in sync with the plan, using one task per
 /// bridge.
 #[derive(Debug)]
-pub struct Steering {
+pub(crate) struct Steering {
     /// The OpenFlow client for the bridges' flows and ports.
-    pub switch: Switch,
+    pub(crate) switch: Switch,
     /// The record of the port flags and FDB entries that we changed.
-    pub state: StateFile,
+    pub(crate) state: StateFile,
     /// How often each bridge is compared with its plan, even without an event.
-    pub check_interval: Duration,
+    pub(crate) check_interval: Duration,
     /// The desired state of every bridge.
-    pub desired: watch::Receiver<Arc<Desired>>,
+    pub(crate) desired: watch::Receiver<Arc<Desired>>,
     /// Publishes the steering status of every bridge.
-    pub statuses: watch::Sender<Statuses>,
+    pub(crate) statuses: watch::Sender<Statuses>,
 }

@@ -8,11 +8,11 @@ use neighsteer_common::{check::Validate, ids::Mac, policy::Policy, verdict::Deci
 
 /// The flags that describe the bridge to the classifier: its MAC, VLAN and IP addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct PolicyArgs {
+pub(crate) struct PolicyArgs {
     /// The MAC address that the gateway routers share with the bridge. Without it frames are
     /// classified by kind only, and no decision is made
     #[arg(long, value_name = "MAC", value_parser = parse_bridge_mac)]
-    pub bridge_mac: Option<Mac>,
+    pub(crate) bridge_mac: Option<Mac>,
     /// The gateway VLAN, if the node has one
     #[arg(
         long,
@@ -20,17 +20,17 @@ pub struct PolicyArgs {
         requires = "bridge_mac",
         value_parser = clap::value_parser!(u16).range(1..=4094)
     )]
-    pub vlan: Option<u16>,
+    pub(crate) vlan: Option<u16>,
     /// An address of this node on the bridge's network: at most one IPv4 and two IPv6 addresses.
     /// ARP and NDP frames that claim it for another MAC get a note. Repeatable
     #[arg(long, value_name = "IP", requires = "bridge_mac")]
-    pub own_address: Vec<IpAddr>,
+    pub(crate) own_address: Vec<IpAddr>,
 }
 
 impl PolicyArgs {
     /// The classifier's policy; `None` without `--bridge-mac`.
     #[must_use]
-    pub fn policy(&self) -> Option<Policy> {
+    pub(crate) fn policy(&self) -> Option<Policy> {
         self.bridge_mac.map(|mac| Policy {
             bridge_mac: mac.0,
             gateway_vlan: self.vlan,

@@ -43,7 +43,7 @@ Examples:
   neighsteer attach ens3 --validate drop
       drop invalid NDP
   nsenter --net=/run/netns/blue neighsteer attach eth0")]
-pub struct AttachArgs {
+pub(crate) struct AttachArgs {
     /// The interface, such as the bridge's uplink
     interface: String,
     /// Where the eBPF program runs. Use xdp with OVS's userspace datapath, which receives frames
@@ -94,7 +94,7 @@ impl AttachArgs {
 #[command(after_help = "\
 Example:
   neighsteer detach ens3")]
-pub struct DetachArgs {
+pub(crate) struct DetachArgs {
     /// The interface, which may have been deleted already
     interface: String,
     #[command(flatten)]

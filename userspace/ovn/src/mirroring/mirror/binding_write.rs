@@ -41,7 +41,7 @@ pub enum RowWrite {
 /// One `MAC_Binding` row to write, with its port, its neighbour and the reason.
 pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
 /// The rows of one transaction.
-pub type Batch = writer::Batch<RowWrite, Reason>;
+pub(crate) type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowWrite {
     /// Builds the write that satisfies `need`, or returns `None` if no write is required.

@@ -40,7 +40,7 @@ impl<K: Ord> Counts<K> {
 
     /// The count for one value; 0 if it was never counted.
     #[must_use]
-    pub fn get(&self, key: &K) -> u64 {
+    pub(crate) fn get(&self, key: &K) -> u64 {
         self.0.get(key).copied().unwrap_or(0)
     }
 
@@ -57,7 +57,7 @@ impl<K: Ord> Counts<K> {
 pub struct BadRows {
     /// Number of times a source row arrived with an empty or invalid `mac`. The same row may be
     /// counted repeatedly.
-    pub bad_mac: u64,
+    pub(crate) bad_mac: u64,
 }
 
 /// Cumulative statistics since the mirror started.

@@ -21,7 +21,7 @@ pub struct Histogram {
 
 impl Histogram {
     /// Adds a sample.
-    pub fn record(&mut self, sample: u64) {
+    pub(crate) fn record(&mut self, sample: u64) {
         self.add_to_bucket(sample, 1);
         self.last = sample;
         self.max = self.max.max(sample);
@@ -37,7 +37,7 @@ impl Histogram {
 
     /// The number of samples.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.counts.into_iter().fold(0, u64::saturating_add)
     }
 

@@ -25,7 +25,7 @@ impl Member {
     /// Creates a member from a router. Returns `None` until northd has created the datapath that
     /// its bindings must reference.
     #[must_use]
-    pub fn from_router(router: &GatewayRouter) -> Option<Self> {
+    pub(crate) fn from_router(router: &GatewayRouter) -> Option<Self> {
         Some(Self {
             port: Arc::clone(&router.external_port),
             datapath: router.datapath?,
@@ -117,7 +117,7 @@ impl GroupMembers {
     /// applies to next hops, and it never applies to addresses in `nodes`. Does not check
     /// `exclusion_reason` or the neighbour limit.
     #[must_use]
-    pub fn is_for_all(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_for_all(&self, ip: IpAddr) -> bool {
         let mode_copies_ip = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
         mode_copies_ip && !self.nodes.contains(&ip)
     }

@@ -38,21 +38,21 @@ mod row_key;
 #[cfg(test)]
 mod proptests;
 
+pub(crate) use binding_row::RowSkip;
 pub(crate) use binding_row::logical_port;
-pub use binding_row::{BindingRow, COLUMNS, RowSkip, TABLE};
+pub use binding_row::{BindingRow, COLUMNS, TABLE};
 pub use binding_store::Table;
-pub use binding_write::{Batch, RowOperation, RowWrite};
+#[cfg(test)]
+pub(crate) use binding_write::Batch;
+pub use binding_write::{RowOperation, RowWrite};
 pub use compare::compare_rows;
 pub use compare::{RowComparison, RowState, recompute};
-pub use counters::{BadRows, Counters, Counts};
 pub use flaps::{FlappingNeighbour, NextHopMoved};
-pub use histogram::Histogram;
 pub use machine::Mirror;
 pub use machine::MirrorSet;
 pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
 pub use mirror_status::{ClockState, Status};
 pub use mode::{MirrorTo, Mode, ModeStatus};
-pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
 pub use router_rows::RouterRows;

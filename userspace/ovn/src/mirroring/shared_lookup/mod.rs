@@ -16,9 +16,13 @@ mod tests;
 mod used_pairs;
 mod wanted;
 
-pub use bridge_state::{Check, Lookup, LookupError};
+pub use bridge_state::{Lookup, LookupError};
 pub use lookup_flows::{
     COOKIE, LEASE_TABLE, METER_RATE, idle_timeout, is_exception, is_meter, meters,
 };
-pub use ovn_flows::{PortKeys, binding_table, port_table};
-pub use wanted::{Exceptions, Group, Groups, State, Status, groups};
+#[cfg(test)]
+pub(crate) use ovn_flows::PortKeys;
+pub use ovn_flows::{binding_table, port_table};
+#[cfg(test)]
+pub(crate) use wanted::Exceptions;
+pub use wanted::{Group, Groups, State, Status, groups};

@@ -23,7 +23,7 @@ pub type Groups = BTreeMap<Arc<str>, Group>;
 
 /// Per-address overrides of the source's binding. Followers use the given MAC instead, or see a
 /// lookup miss if it is `None`.
-pub type Exceptions = BTreeMap<IpAddr, Option<Mac>>;
+pub(crate) type Exceptions = BTreeMap<IpAddr, Option<Mac>>;
 
 /// The routers on one external bridge. Each is identified by the cookie on OVN's flows for its
 /// external port.

@@ -20,10 +20,10 @@ const DUPLICATE_ROW: Reason = Reason::Double;
 /// The parts of a `Static_MAC_Binding` row that the agent stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StoredRow {
-    pub uuid: Uuid,
+    pub(crate) uuid: Uuid,
     /// The row's MAC; `None` if it cannot be parsed.
-    pub mac: Option<Mac>,
-    pub owner: Owner,
+    pub(crate) mac: Option<Mac>,
+    pub(crate) owner: Owner,
 }
 
 impl StoredRow {

@@ -33,7 +33,7 @@ pub enum Owner {
 /// A new UUID that marks a static binding as neighsteer's: six random bytes, a fixed tag, then
 /// `mac`.
 #[must_use]
-pub fn marked_uuid(mac: Mac) -> Uuid {
+pub(crate) fn marked_uuid(mac: Mac) -> Uuid {
     let mut bytes = Uuid::random().0.into_bytes();
     let tag_and_mac = TAG.into_iter().chain(mac.0);
     for (byte, marked) in bytes.iter_mut().skip(RANDOM_BYTES).zip(tag_and_mac) {

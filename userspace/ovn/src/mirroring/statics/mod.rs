@@ -45,23 +45,22 @@ mod write_counters;
 #[cfg(test)]
 mod proptests;
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;
 
 pub use address_claims::WantedBinding;
 pub use confirm::Confirmations;
 #[cfg(test)]
 pub(crate) use keep_or_delete::StoredRow;
 pub use machine::{ConflictingRow, StaticBindings};
-pub use mark::{Owner, marked_mac, marked_uuid};
+pub use mark::{Owner, marked_mac};
 pub use node_macs::{Failover, NodeChange, NodeMacs};
 pub use recompute::{conflicting_rows, recompute};
 pub use static_row::{COLUMNS, StaticRow, TABLE};
 pub use static_settings::{Mode, Settings};
 pub use static_status::Status;
 pub use static_write::{Batch, Reason, RowOperation, RowWrite};
-pub use strategy::{DEFAULT_ROW_LIMIT, Strategy, StrategyReason, northd_version, strategy};
+pub use strategy::{Strategy, StrategyReason, northd_version, strategy};
 pub use targets::{Target, Treatment, targets};
 pub use unmarked_rows::claim_unmarked_rows;
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, rows_wanted, wanted};
 pub use warning::Warning;
-pub use write_counters::{Counters, Writes};

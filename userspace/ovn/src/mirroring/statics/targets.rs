@@ -49,7 +49,7 @@ impl Treatment {
     /// Returns whether our rows must be deleted immediately. On OVN 23.03, a leftover row for a
     /// deleted port stops northd from working.
     #[must_use]
-    pub const fn is_urgent(self) -> bool {
+    pub(crate) const fn is_urgent(self) -> bool {
         matches!(self, Self::Leaving | Self::Recreated | Self::Gone)
     }
 }

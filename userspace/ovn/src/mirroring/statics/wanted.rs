@@ -45,7 +45,7 @@ impl BridgeBindings {
 
     /// How many rows a follower needs.
     #[must_use]
-    pub fn row_count(&self) -> usize {
+    pub(crate) fn row_count(&self) -> usize {
         self.bound_addresses().count()
     }
 
@@ -61,7 +61,7 @@ impl BridgeBindings {
 
     /// Returns the node addresses that routers resolve on demand. Empty for [`Strategy::Static`].
     #[must_use]
-    pub fn on_demand_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
+    pub(crate) fn on_demand_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         match strategy {
             // This strategy writes no static rows: routers send ARP or NDP requests instead.
             Strategy::Asked => self.bound_addresses().collect(),

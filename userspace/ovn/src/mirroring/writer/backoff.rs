@@ -29,7 +29,7 @@ impl Retry {
 
     /// Returns the delay after `failures` consecutive failures. `salt` adds up to 12.5% jitter so
     /// that rows that failed together are not retried together.
-    pub fn delay_ms(self, failures: u32, salt: u64) -> u64 {
+    pub(crate) fn delay_ms(self, failures: u32, salt: u64) -> u64 {
         let factor = 1_u64.checked_shl(failures.saturating_sub(1));
         let delay_ms = self
             .first_ms

@@ -47,7 +47,7 @@ struct SentBatch<K, W, R> {
 /// The result of a committed transaction.
 #[derive(Debug)]
 pub(crate) struct CommittedBatch<K, W, R> {
-    pub urgency: Urgency,
+    pub(crate) urgency: Urgency,
     /// The time from building the transaction to its commit.
     pub(crate) took_ms: u64,
     /// The operations that took effect, i.e. excluding any that did not match a row.
@@ -64,7 +64,7 @@ pub(crate) struct RejectedRows<K, R> {
     /// The offending rows and their backoff deadlines.
     pub(crate) offending: Vec<(K, Millis)>,
     /// The remaining rows, which can be retried.
-    pub others: Vec<(K, R)>,
+    pub(crate) others: Vec<(K, R)>,
 }
 
 /// Attributes a monitor update to one of our writes or to another client.

@@ -17,6 +17,5 @@ pub use backoff::Retry;
 pub(crate) use backoff::{Backoffs, HISTORY_RETENTION_MS};
 pub(crate) use in_flight::{Origin, Urgency, Writer};
 pub(crate) use row_index::{HasUuid, Table};
-pub use transaction::{
-    Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation,
-};
+pub use transaction::{Batch, BatchId, FailureKind, Guard, RowChange};
+pub(crate) use transaction::{Errors, Failure, RowOperation};

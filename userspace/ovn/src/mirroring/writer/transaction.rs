@@ -49,7 +49,7 @@ pub struct RowOperation<W, R> {
 }
 
 impl<W: RowChange, R> RowOperation<W, R> {
-    pub fn new(port: &Arc<str>, ip: IpAddr, write: W, reason: R) -> Self {
+    pub(crate) fn new(port: &Arc<str>, ip: IpAddr, write: W, reason: R) -> Self {
         Self {
             port: Arc::clone(port),
             ip,
@@ -227,7 +227,7 @@ impl<W: RowChange, R> Batch<W, R> {
     /// Parses an OVSDB error's `details` and returns the indices of the inserts it reports as
     /// duplicates or as having a dangling reference.
     #[must_use]
-    pub fn blame(&self, details: &str) -> Vec<usize> {
+    pub(crate) fn blame(&self, details: &str) -> Vec<usize> {
         let duplicate_values = identical_values(details).unwrap_or_default();
         let missing_row = nonexistent_row(details).and_then(|row| row.parse().ok());
         let is_culprit = |operation: &RowOperation<W, R>| {

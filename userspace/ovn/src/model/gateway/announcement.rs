@@ -32,7 +32,7 @@ const TARGET_MAC_OPTION: u8 = 2;
 /// A well-formed ARP, NS or NA frame that carries the sender's MAC. This includes both requests and
 /// replies, gratuitous or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Announcement {
+pub(crate) struct Announcement {
     frame: ReceivedFrame,
     target: Option<IpAddr>,
 }
@@ -41,7 +41,7 @@ impl Announcement {
     /// Parses an Ethernet frame. Returns `None` if OVN would drop it or might disagree about the
     /// sender's MAC.
     #[must_use]
-    pub fn parse(frame: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(frame: &[u8]) -> Option<Self> {
         let received = ReceivedFrame::parse(frame)?;
         // Skip the MACs, and an 802.1Q tag if there is one.
         let mut packet = frame.get(ETHERTYPE_OFFSET..)?;
@@ -73,12 +73,12 @@ impl Announcement {
     }
 
     /// The sender's IP address and MAC.
-    pub const fn sender(&self) -> (IpAddr, Mac) {
+    pub(crate) const fn sender(&self) -> (IpAddr, Mac) {
         (self.frame.address, self.frame.mac)
     }
 
     /// The requested address, if the frame is an NS or an ARP request that is not gratuitous.
-    pub const fn target(&self) -> Option<IpAddr> {
+    pub(crate) const fn target(&self) -> Option<IpAddr> {
         self.target
     }
 
@@ -90,7 +90,7 @@ impl Announcement {
     }
 
     /// Whether the frame is a unicast ARP reply or NA.
-    pub fn is_unicast_reply(&self) -> bool {
+    pub(crate) fn is_unicast_reply(&self) -> bool {
         self.frame.form == FrameKind::Reply && !self.frame.destination.is_multicast()
     }
 

@@ -7,7 +7,7 @@
 //! * [`network_name`] and [`network_of_router`] map OVN names to Kubernetes names.
 
 mod address_roles;
-pub mod announcement;
+pub(crate) mod announcement;
 pub mod known_macs;
 mod learning;
 mod network_names;
@@ -20,7 +20,7 @@ use neighsteer_common::ids::Mac;
 
 pub use self::{
     learning::{FrameKind, Learning, ReceivedFrame, Rejection},
-    network_names::{is_network_named, network_name, network_of_router},
+    network_names::{is_network_named, network_name},
     pod_path::{Northbound, Path, Pod, UnusedNextHop},
     role::Role,
 };

@@ -28,7 +28,7 @@ pub fn network_name(network: Option<&str>) -> String {
 /// Returns the [`network_name`] for a gateway router, looked up by router name or external port
 /// name.
 #[must_use]
-pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
+pub(crate) fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
     let router = topology
         .groups
         .iter()

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{Node, ObjectError, UplinkState, json_fields::parse_name};
 
 /// The group and version of `UplinkState`.
-pub const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";
+pub(crate) const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";
 
 /// The Kubernetes objects found in a series of documents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,4 +14,4 @@ mod tests;
 
 pub use choose::{PortLookup, Representors, SwitchPort};
 pub use configured::{ConfiguredRepresentors, HostRepresentor, is_interface_name};
-pub use port_name::{PortEndpoint, PortName};
+pub(crate) use port_name::{PortEndpoint, PortName};

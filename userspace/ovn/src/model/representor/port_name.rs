@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortName {
     /// The controller number, from a prefix such as `c1`. Nonzero values refer to the DPU's host.
-    pub controller: Option<u32>,
+    pub(crate) controller: Option<u32>,
     /// What the port is connected to.
     #[serde(rename = "leads_to")]
-    pub endpoint: PortEndpoint,
+    pub(crate) endpoint: PortEndpoint,
 }
 
 /// The endpoint that an embedded switch port is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum PortEndpoint {
+pub(crate) enum PortEndpoint {
     /// `p0`: an external physical port rather than a representor.
     Outside(u32),
     /// `pf0`, or `pf0hpf` with older BlueField drivers: a host PF.
@@ -37,7 +37,7 @@ pub enum PortEndpoint {
 impl PortName {
     /// Parses a `phys_port_name`.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (controller, text) = match text.strip_prefix('c') {
             Some(rest) => {
                 let (controller, rest) = leading_number(rest)?;
@@ -73,7 +73,7 @@ impl PortName {
 
     /// Parses a simulated representor name.
     #[must_use]
-    pub fn simulated(text: &str) -> Option<Self> {
+    pub(crate) fn simulated(text: &str) -> Option<Self> {
         let (pf, index) = text.strip_prefix("rep")?.split_once('-')?;
         Some(Self {
             controller: None,

@@ -26,9 +26,9 @@ pub use self::{
 use crate::model::{rows::monitored::Table, static_route::Route};
 
 // Table names.
-pub const ROUTER: &str = Table::LogicalRouter.name();
+pub(crate) const ROUTER: &str = Table::LogicalRouter.name();
 pub(crate) const PORT: &str = Table::LogicalRouterPort.name();
-pub const ROUTE: &str = Table::StaticRoute.name();
+pub(crate) const ROUTE: &str = Table::StaticRoute.name();
 pub(crate) const POLICY: &str = "Logical_Router_Policy";
 pub(crate) const NAT: &str = "NAT";
 pub(crate) const BFD: &str = "BFD";
@@ -40,10 +40,10 @@ pub(crate) const ENCAP: &str = "Encap";
 /// Routers, ports, routes, policies, SNAT rules and BFD sessions, keyed by row UUID.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
-    pub routers: BTreeMap<Uuid, Router>,
-    pub ports: BTreeMap<Uuid, RouterPort>,
-    pub routes: BTreeMap<Uuid, Route>,
-    pub policies: BTreeMap<Uuid, Policy>,
+    pub(crate) routers: BTreeMap<Uuid, Router>,
+    pub(crate) ports: BTreeMap<Uuid, RouterPort>,
+    pub(crate) routes: BTreeMap<Uuid, Route>,
+    pub(crate) policies: BTreeMap<Uuid, Policy>,
     snat: BTreeMap<Uuid, Snat>,
     sessions: BTreeMap<Uuid, BfdSession>,
     /// Cluster node addresses, keyed by the `Address_Set` or `Encap` row they came from.

@@ -160,7 +160,7 @@ impl NextHops {
         self.hops.get(&ip).copied()
     }
 
-    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.hops.keys().copied()
     }
 

@@ -39,7 +39,7 @@ const BOTH_FAMILIES: [bool; 2] = [true, false];
 /// Tracks where the local gateway routers send off-link traffic.
 #[derive(Debug, Default)]
 pub struct Routing {
-    pub routes: Routes,
+    pub(crate) routes: Routes,
     has_changed: bool,
     /// The monitor conditions last returned by [`update`](Self::update), keyed by table.
     conditions: BTreeMap<&'static str, MonitorCondition>,
@@ -225,7 +225,7 @@ impl Routing {
     }
 
     /// Iterates over the next hops for all routes and reroute policies, on any network.
-    pub fn next_hops(&self) -> impl Iterator<Item = NextHop> {
+    pub(crate) fn next_hops(&self) -> impl Iterator<Item = NextHop> {
         self.next_hops.iter().copied()
     }
 
@@ -254,7 +254,7 @@ impl Routing {
             .collect()
     }
 
-    pub fn is_next_hop(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
         BOTH_FAMILIES
             .into_iter()
             .any(|is_ipv4| self.next_hops.contains(&(ip, is_ipv4)))

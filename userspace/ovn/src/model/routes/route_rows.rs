@@ -12,33 +12,33 @@ use crate::model::{
 /// A row in the `Logical_Router` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Router {
-    pub name: Arc<str>,
-    pub network: Option<Arc<str>>,
+    pub(crate) name: Arc<str>,
+    pub(crate) network: Option<Arc<str>>,
     /// Whether pod switches attach to this router. True for cluster routers and layer-2 transit
     /// routers.
     pub(crate) is_cluster_router: bool,
-    pub ports: Vec<Uuid>,
-    pub routes: Vec<Uuid>,
-    pub policies: Vec<Uuid>,
+    pub(crate) ports: Vec<Uuid>,
+    pub(crate) routes: Vec<Uuid>,
+    pub(crate) policies: Vec<Uuid>,
     pub(super) nat: Vec<Uuid>,
 }
 
 /// A row in the `Logical_Router_Port` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouterPort {
-    pub name: Arc<str>,
-    pub networks: Vec<Prefix>,
+pub(crate) struct RouterPort {
+    pub(crate) name: Arc<str>,
+    pub(crate) networks: Vec<Prefix>,
 }
 
 /// A row in the `Logical_Router_Policy` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Policy {
-    pub priority: i64,
+pub(crate) struct Policy {
+    pub(crate) priority: i64,
     /// The match expression.
-    pub matches: Arc<str>,
-    pub action: Arc<str>,
+    pub(crate) matches: Arc<str>,
+    pub(crate) action: Arc<str>,
     /// The next hops of a reroute policy; empty for other actions.
-    pub next_hops: Vec<IpAddr>,
+    pub(crate) next_hops: Vec<IpAddr>,
     pub(crate) output_port: Option<Uuid>,
     /// Whether the policy is in a named chain, and so only reachable through a `jump`.
     pub(crate) is_in_chain: bool,

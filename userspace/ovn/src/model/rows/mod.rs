@@ -10,8 +10,9 @@ mod vlans;
 mod tests;
 
 pub use store::{Applied, Rows};
-pub use typed_rows::{
+pub use typed_rows::StringMap;
+pub(crate) use typed_rows::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
-    LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, StringMap,
+    LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute,
 };
-pub use vlans::PortVlans;
+pub(crate) use vlans::PortVlans;

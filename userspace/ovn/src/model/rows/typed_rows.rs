@@ -73,7 +73,7 @@ pub struct Interface {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NbGlobal {
     /// Contains `northd_internal_version`, as set by the most recently active northd.
-    pub options: StringMap,
+    pub(crate) options: StringMap,
 }
 
 /// A row in the northbound `Logical_Router` table.
@@ -153,7 +153,7 @@ pub struct PortBinding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatapathBinding {
     /// The northbound router that the datapath belongs to; `None` for a switch's datapath.
-    pub router: Option<Uuid>,
+    pub(crate) router: Option<Uuid>,
 }
 
 pub(super) fn parse_open_vswitch(row: &Row) -> Result<OpenVSwitch, RowError> {

@@ -44,7 +44,7 @@ pub fn build(rows: &Rows, incumbents: &Incumbents) -> Topology {
 
 /// Like [`build()`], but on a DPU, where the host is behind a representor.
 #[must_use]
-pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology {
+pub(crate) fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology {
     Builder::new(rows, Some(dpu)).build(incumbents)
 }
 

@@ -27,7 +27,7 @@ mod pod_ports;
 mod shared_blocks;
 mod skip;
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;
 mod uplink;
 mod uplink_path;
 
@@ -35,16 +35,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
-pub use build::{build, build_on_dpu, build_with_answers, is_mapped};
+#[cfg(test)]
+pub(crate) use build::build_on_dpu;
+pub use build::{build, build_with_answers, is_mapped};
 pub use dpu::Dpu;
-pub use external_ports::{ExternalPort, external_ports};
+pub use external_ports::external_ports;
 pub use host_evidence::{HostAnswers, HostEvidence, HostQuery, host_ports_in_flows};
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};
 pub use on_link::OnLink;
 pub use pod_ports::apply_row;
 pub use skip::{SkipReason, Skipped};
-pub use uplink_path::{UplinkInterface, UplinkPath};
+pub use uplink_path::UplinkPath;
 
 /// The current source router for each bridge. [`build()`] keeps these while they remain usable,
 /// although the default network's router always takes precedence.

@@ -40,11 +40,11 @@ pub struct UplinkPath {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UplinkInterface {
     /// The interface's name.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
     /// Whether Open vSwitch found the device and assigned it an OpenFlow number.
-    pub exists: bool,
+    pub(crate) exists: bool,
     /// Whether the device exists, and its link is up.
-    pub has_carrier: bool,
+    pub(crate) has_carrier: bool,
 }
 
 impl UplinkInterface {

@@ -62,7 +62,7 @@ pub struct Report {
 impl Report {
     /// Whether there is nothing to report.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
             && self.withheld_replies.is_empty()
             && self.claims.is_empty()

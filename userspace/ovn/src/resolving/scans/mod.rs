@@ -72,7 +72,7 @@ pub struct Scanners {
 
 impl Scanners {
     /// Records a router's ARP request. Requests for IPv6 addresses are ignored.
-    pub fn request(&mut self, router: &Arc<str>, ip: IpAddr) {
+    pub(crate) fn request(&mut self, router: &Arc<str>, ip: IpAddr) {
         let IpAddr::V4(ip) = ip else { return };
         let requests = self.current.entry(Arc::clone(router)).or_default();
         if requests.len() < MAX_REQUESTS {
@@ -82,7 +82,7 @@ impl Scanners {
 
     /// Advances by one second and returns the full set of routers that should be rate-limited.
     /// `has_answered` checks whether a requested address has been resolved.
-    pub fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
+    pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
         self.tick_after(Duration::from_secs(1), has_answered)
     }
 

@@ -70,7 +70,7 @@ impl BridgePlan {
     /// Lasting flows are flows that survive ovnkube-node's `replace-flows`. They match one bit of
     /// the VLAN priority (PCP), and tc can only offload them if another flow matches all its bits.
     #[must_use]
-    pub fn fallback_flows(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
+    pub(crate) fn fallback_flows(&self, manager: &ManagerBehaviours) -> Vec<Flow> {
         let scope_if_steering = self.services;
         let (Some(scope), Some(host_entry)) = (scope_if_steering, &self.static_fdb) else {
             return Vec::new();

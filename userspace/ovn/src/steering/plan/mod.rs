@@ -38,7 +38,9 @@ use neighsteer_openflow::{
     changes::FlowChanges,
     flow::{Flow, InstalledFlow},
 };
-pub use no_flood::{PortChanges, port_changes};
+#[cfg(test)]
+pub(crate) use no_flood::PortChanges;
+pub use no_flood::port_changes;
 pub use other_programs::{awaits_manager, conflicting_flows, is_steered_by_others, manager_flows};
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID};
 pub use request_flows::{BYPASS_TIMEOUT, flood_bypass};

@@ -150,7 +150,7 @@ impl Redirects {
     /// This must also be called when the rows or the group change, after
     /// [`on_counter_reading`](Self::on_counter_reading), and at
     /// [`next_deadline`](Self::next_deadline).
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         group: &BridgeGroup,
         routing: &Routing,

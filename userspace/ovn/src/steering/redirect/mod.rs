@@ -19,8 +19,9 @@ mod route_tests;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::redirect_status::End;
 pub use self::{
     lifecycle::Redirects,
-    redirect_status::{End, Event, Redirect, Status},
+    redirect_status::{Event, Redirect, Status},
     rewrite_flows::{COOKIE, RENEW_MS, TABLE, flows},
 };

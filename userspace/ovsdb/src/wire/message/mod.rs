@@ -108,13 +108,13 @@ impl Incoming {
 }
 
 /// Appends a request. `params` must already be serialised as JSON.
-pub fn write_request(output: &mut BytesMut, id: u64, method: &str, params: &[u8]) {
+pub(crate) fn write_request(output: &mut BytesMut, id: u64, method: &str, params: &[u8]) {
     let head = format!(r#"{{"id":{id},"method":"{method}","params":"#);
     write_parts(output, &[head.as_bytes(), params, b"}"]);
 }
 
 /// Appends a reply. `id` and `result` must already be serialised as JSON.
-pub fn write_reply(output: &mut BytesMut, id: &[u8], result: &[u8]) {
+pub(crate) fn write_reply(output: &mut BytesMut, id: &[u8], result: &[u8]) {
     let parts = [
         br#"{"error":null,"id":"#,
         id,
@@ -126,7 +126,7 @@ pub fn write_reply(output: &mut BytesMut, id: &[u8], result: &[u8]) {
 }
 
 /// Appends an "unknown method" error reply. `id` must already be serialised as JSON.
-pub fn write_refusal(output: &mut BytesMut, id: &[u8]) {
+pub(crate) fn write_refusal(output: &mut BytesMut, id: &[u8]) {
     let head = br#"{"error":"unknown method","id":"#;
     write_parts(output, &[head, id, br#","result":null}"#]);
 }

@@ -189,7 +189,7 @@ impl Operation {
     }
 
     /// Fails the transaction unless this client holds `lock`.
-    pub fn assert_lock(lock: impl Into<Name>) -> Self {
+    pub(crate) fn assert_lock(lock: impl Into<Name>) -> Self {
         Self::Assert { lock: lock.into() }
     }
 
@@ -259,7 +259,7 @@ impl Wait {
 
     /// Sets how long the server waits for the condition before it fails the transaction.
     #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
+    pub(crate) fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         self
     }

@@ -88,10 +88,10 @@ pub enum ErrorKind {
 #[error("the reply to a transaction with {operations} operations is malformed")]
 pub struct OutcomeError {
     /// How many operations were sent.
-    pub operations: usize,
+    pub(crate) operations: usize,
     /// The parse error.
     #[source]
-    pub source: serde_json::Error,
+    pub(crate) source: serde_json::Error,
 }
 
 impl ServerError {

@@ -15,7 +15,7 @@ use crate::value::{Atom, Datum, Uuid};
 /// The type of a scalar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum AtomicType {
+pub(crate) enum AtomicType {
     /// A signed 64-bit integer.
     Integer,
     /// A double.
@@ -32,13 +32,13 @@ pub enum AtomicType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColumnType {
     /// The type of a value, or of a map's keys.
-    pub key: AtomicType,
+    pub(crate) key: AtomicType,
     /// The type of a map's values; `None` for a scalar or set.
-    pub value: Option<AtomicType>,
+    pub(crate) value: Option<AtomicType>,
     /// The minimum number of values: 0 or 1.
-    pub min: u64,
+    pub(crate) min: u64,
     /// The maximum number of values, or `u64::MAX` if unlimited.
-    pub max: u64,
+    pub(crate) max: u64,
 }
 
 /// The monitored columns of one table.
@@ -137,14 +137,14 @@ impl AtomicType {
 impl ColumnType {
     /// Returns whether the column holds exactly one value.
     #[must_use]
-    pub const fn is_scalar(&self) -> bool {
+    pub(crate) const fn is_scalar(&self) -> bool {
         self.value.is_none() && self.min == 1 && self.max == 1
     }
 
     /// Returns `true` if `modify` updates carry a diff for this column rather than its new value.
     /// This depends on the maximum number of values, so optional scalars are sent in full.
     #[must_use]
-    pub const fn is_sent_as_difference(&self) -> bool {
+    pub(crate) const fn is_sent_as_difference(&self) -> bool {
         self.max > 1
     }
 

@@ -18,7 +18,9 @@ use crate::agent::{config::Connection, db::oneshot};
 ///
 /// # Errors
 /// Fails if the northbound database doesn't respond.
-pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
+pub(crate) async fn orphaned_ports(
+    connection: &Connection,
+) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let request = MonitorRequest::new()
         .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));

@@ -5,7 +5,7 @@
 //! wrote. A legacy row ([`Owner::Earlier`]) was written by an earlier release, and is found by a
 //! survey, a one-off read of the table.
 
-pub mod missing_ports;
+pub(crate) mod missing_ports;
 pub(crate) mod survey;
 
 use std::{
@@ -310,13 +310,13 @@ impl StaticRows {
     /// Returns `true` if the northbound database is connected. The lock is ignored, since whichever
     /// agent holds it will write the rows.
     #[must_use]
-    pub const fn can_write(&self) -> bool {
+    pub(crate) const fn can_write(&self) -> bool {
         self.connected
     }
 
     /// Returns the addresses that have a row on every follower on `bridge`.
     #[must_use]
-    pub fn written_addresses(&self, bridge: &str) -> BTreeSet<IpAddr> {
+    pub(crate) fn written_addresses(&self, bridge: &str) -> BTreeSet<IpAddr> {
         self.machine.fully_bound_addresses(bridge)
     }
 
@@ -363,7 +363,7 @@ impl StaticRows {
 
     /// Returns the first few foreign rows that prevent a follower from using a node's MAC.
     #[must_use]
-    pub fn conflicting_rows(&self) -> Vec<ConflictingRow> {
+    pub(crate) fn conflicting_rows(&self) -> Vec<ConflictingRow> {
         self.machine
             .conflicting_rows()
             .take(MAX_LISTED_ROWS)

@@ -53,7 +53,7 @@ const MAX_RENAMES: usize = 256;
 
 /// What is on the other side of an interface. This determines the program's direction and policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InterfacePeer {
+pub(crate) enum InterfacePeer {
     /// The external network. Incoming frames are classified with this policy.
     Network(Policy),
     /// Other hosts on the same bridge as OVN. Their frames are only counted.
@@ -64,7 +64,7 @@ pub enum InterfacePeer {
 
 /// The result of a background job.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The options and result of an attempt to attach the program to one interface.
     Attempted(AttachOptions, Result<Attached, DatapathError>),
     /// The result of checking in the kernel which programs are still attached.
@@ -87,7 +87,7 @@ struct Attempt {
 
 /// Keeps the eBPF program attached to each wanted interface, and retries failed attempts.
 #[derive(Debug)]
-pub struct Attachments {
+pub(crate) struct Attachments {
     /// `None` with `--datapath none`, in which case nothing is attached.
     hook: Option<Hook>,
     /// The packet mark from `--tag`. `None` disables marking.
@@ -152,7 +152,7 @@ impl Attachments {
     /// Selects the interfaces to attach to from the topology: each group's uplink, its other ports
     /// and, on a DPU, the host representor. An interface that stops being an uplink keeps its
     /// program and settings until `cleanup` detaches it.
-    pub fn set_topology(&mut self, topology: &Topology) {
+    pub(crate) fn set_topology(&mut self, topology: &Topology) {
         let groups = &topology.groups;
         self.has_hardware_offload = topology.hardware_offload;
         self.has_tc_offload =
@@ -185,7 +185,10 @@ impl Attachments {
 
     /// Replaces the wanted interfaces with these. [`Attachments::check`] then attaches their
     /// programs.
-    pub fn set_interfaces(&mut self, interfaces: impl Iterator<Item = (Arc<str>, InterfacePeer)>) {
+    pub(crate) fn set_interfaces(
+        &mut self,
+        interfaces: impl Iterator<Item = (Arc<str>, InterfacePeer)>,
+    ) {
         let wanted = interfaces
             .filter_map(|(name, peer)| Some((name.to_string(), self.options(&name, peer)?)));
         self.wanted = wanted.collect();
@@ -219,14 +222,17 @@ impl Attachments {
 
     /// Returns `true` if any of `interfaces` is wanted or has had an attach attempt, successful or
     /// not.
-    pub fn manages_any<'a>(&self, mut interfaces: impl Iterator<Item = &'a Arc<str>>) -> bool {
+    pub(crate) fn manages_any<'a>(
+        &self,
+        mut interfaces: impl Iterator<Item = &'a Arc<str>>,
+    ) -> bool {
         interfaces
             .any(|name| self.wanted.contains_key(&**name) || self.attempts.contains_key(&**name))
     }
 
     /// Records an interface rename. The next survey moves the pins, preserving the program and its
     /// counters.
-    pub fn on_interface_renamed(&mut self, from: &str, to: &str) {
+    pub(crate) fn on_interface_renamed(&mut self, from: &str, to: &str) {
         // A running job may be attaching to the old name.
         let may_have_pins = self.attempts.contains_key(from)
             || !self.tasks.is_empty()
@@ -238,7 +244,7 @@ impl Attachments {
 
     /// Schedules background jobs that find lost programs, and attach to each wanted interface whose
     /// program is missing or outdated. An outdated program is replaced without a gap.
-    pub fn check(&mut self) {
+    pub(crate) fn check(&mut self) {
         self.is_survey_due = true;
         self.start_next();
     }
@@ -322,7 +328,7 @@ impl Attachments {
 
     /// Performs the initial attach, waiting up to 5 s. Failures are not fatal, because flows and
     /// mirroring work without the program; they are reported in the status and retried later.
-    pub async fn attach_first(&mut self) {
+    pub(crate) async fn attach_first(&mut self) {
         self.check();
         let deadline = Instant::now() + FIRST_ATTEMPTS_TIMEOUT;
         while let Ok(Some(outcome)) = timeout_at(deadline, self.next_outcome()).await {
@@ -331,7 +337,7 @@ impl Attachments {
     }
 
     /// Waits for the running job's result; `None` if no job is running. Cancel-safe.
-    pub async fn next_outcome(&mut self) -> Option<Outcome> {
+    pub(crate) async fn next_outcome(&mut self) -> Option<Outcome> {
         loop {
             match self.tasks.join_next().await? {
                 Ok(outcome) => return Some(outcome),
@@ -341,7 +347,7 @@ impl Attachments {
     }
 
     /// Records the result of a job, and starts the next one.
-    pub fn on_job_finished(&mut self, outcome: Outcome) {
+    pub(crate) fn on_job_finished(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Attempted(options, result) => self.record_attempt(options, result),
             Outcome::Surveyed(survey) => {
@@ -442,7 +448,7 @@ impl Attachments {
     /// Returns the status of every interface we have tried to attach to. Any other interface in
     /// `expected` is reported as nonexistent.
     #[must_use]
-    pub fn status(&self, expected: &[Arc<str>]) -> Vec<DatapathStatus> {
+    pub(crate) fn status(&self, expected: &[Arc<str>]) -> Vec<DatapathStatus> {
         let base_status = |interface: &str, direction: Direction| DatapathStatus {
             interface: interface.to_owned(),
             direction: direction.name(),

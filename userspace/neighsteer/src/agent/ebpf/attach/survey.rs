@@ -13,7 +13,7 @@ use neighsteer_datapath::{
 /// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have
 /// their eBPF program.
 #[derive(Debug)]
-pub struct Survey {
+pub(crate) struct Survey {
     pub(super) bpffs: PathBuf,
     /// `(old, new)` interface names, oldest first. After the run, contains only the renames whose
     /// pins were moved.

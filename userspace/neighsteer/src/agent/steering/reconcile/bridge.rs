@@ -6,13 +6,13 @@ use crate::agent::{model::DesiredBridge, state::StateFile};
 
 /// The inputs for reconciling one bridge's flows, no-flood flags and static FDB entry with its
 /// plan.
-pub struct Bridge<'a> {
+pub(crate) struct Bridge<'a> {
     /// The bridge's name.
-    pub name: &'a str,
+    pub(crate) name: &'a str,
     /// The bridge's desired state.
-    pub desired: &'a DesiredBridge,
+    pub(crate) desired: &'a DesiredBridge,
     /// The OpenFlow client. Its run directory also locates ovs-vswitchd's control socket.
-    pub switch: &'a Switch,
+    pub(crate) switch: &'a Switch,
     /// The record of the port flags and FDB entries that we changed.
-    pub state: &'a StateFile,
+    pub(crate) state: &'a StateFile,
 }

@@ -15,7 +15,7 @@ use crate::agent::state::{BridgeState, FdbEntry};
 
 /// One change to a bridge's static FDB entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FdbWrite {
+pub(crate) enum FdbWrite {
     /// Adds an entry, replacing any with the same MAC and VLAN.
     Add(FdbEntry),
     /// Removes an entry.
@@ -34,17 +34,17 @@ impl fmt::Display for FdbWrite {
 
 /// The changes needed to make a bridge match its plan.
 #[derive(Debug, Default)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// The flows to add and delete. If a foreign flow has the same table, priority and match as one
     /// of ours, it is kept and all our flows are deleted.
-    pub flows: FlowChanges,
+    pub(crate) flows: FlowChanges,
     /// The no-flood flags to set (`true`) or clear, by port.
-    pub no_flood: BTreeMap<OfPort, bool>,
+    pub(crate) no_flood: BTreeMap<OfPort, bool>,
     /// The IDs of our meters to delete; empty while any steering flow is wanted. Meters remain when
     /// a manager removes our flows.
-    pub meters: Vec<u32>,
+    pub(crate) meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
-    pub services: ServiceFlows,
+    pub(crate) services: ServiceFlows,
     /// Changes to the fallback flows, to the flows that mask them while the agent runs, and to the
     /// steering lease.
     pub(crate) fallback: FlowChanges,
@@ -76,7 +76,7 @@ impl Difference {
     /// Returns `true` if there is nothing to write. This may also be the case while standing down
     /// or waiting for ovnkube-node.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.flows.is_empty()
             && self.fallback.is_empty()
             && self.meters.is_empty()
@@ -114,20 +114,20 @@ impl Difference {
     }
 
     /// Changes to static FDB entries.
-    pub fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
+    pub(crate) fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
         self.fdb_addition.iter().chain(&self.fdb_reverts)
     }
 
     /// Whether installation is on hold until ovnkube-node has installed its flows.
     #[must_use]
-    pub const fn awaits_manager(&self) -> bool {
+    pub(crate) const fn awaits_manager(&self) -> bool {
         self.awaits_manager
     }
 
     /// Whether the agent should stand down because another program steers the bridge or has a flow
     /// with the same table, priority and match as ours.
     #[must_use]
-    pub fn stands_down(&self) -> bool {
+    pub(crate) fn stands_down(&self) -> bool {
         self.taken_over || !self.flows.foreign.is_empty()
     }
 }

@@ -10,8 +10,8 @@ mod fdb;
 mod flags;
 
 use anyhow::Context as _;
-pub use bridge::Bridge;
-pub use difference::{Difference, FdbWrite};
+pub(crate) use bridge::Bridge;
+pub(crate) use difference::{Difference, FdbWrite};
 use neighsteer_openflow::{
     error::SwitchError,
     flow::{Action, Flow, InstalledFlow},
@@ -36,11 +36,11 @@ use crate::agent::{config::Config, model::Model, state::BridgeState};
     "bridge {bridge} is managed by OVN-Kubernetes ({flows}): use `--flows overlay` instead of \
      `--flows complete`"
 )]
-pub struct Managed {
+pub(crate) struct Managed {
     /// The bridge's name.
-    pub bridge: String,
+    pub(crate) bridge: String,
     /// Describes the OVN-Kubernetes flows found on the bridge.
-    pub flows: String,
+    pub(crate) flows: String,
 }
 
 /// Returned until ovnkube-node has installed its flows on the default network's bridge. The agent
@@ -93,7 +93,7 @@ impl Bridge<'_> {
     /// Fails if a switch or state file operation fails. Changes already made are kept, and the next
     /// pass picks up from there. Also fails with [`Managed`] if `--flows complete` is used on a
     /// managed bridge, and while the bridge [awaits its manager](Difference::awaits_manager).
-    pub async fn converge(&self) -> anyhow::Result<Difference> {
+    pub(crate) async fn converge(&self) -> anyhow::Result<Difference> {
         self.write(self.compare().await?).await
     }
 
@@ -116,7 +116,7 @@ impl Bridge<'_> {
     ///
     /// # Errors
     /// If the switch does not answer.
-    pub async fn compare(&self) -> anyhow::Result<Difference> {
+    pub(crate) async fn compare(&self) -> anyhow::Result<Difference> {
         self.compare_for(Purpose::Agent).await
     }
 

@@ -20,7 +20,7 @@ Examples:
       one line per change, until Ctrl-C, such as
       2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; followers: 3, rows: 3 right
   neighsteer bindings --watch --output json | jq --unbuffered 'select(.event == \"moved\")'")]
-pub struct BindingsArgs {
+pub(crate) struct BindingsArgs {
     /// Only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     pub(crate) bridge: Option<String>,

@@ -20,16 +20,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub use args::BindingsArgs;
+pub(crate) use args::BindingsArgs;
 use neighsteer_diagnosis::incidents::Neighbor;
 use neighsteer_ovn::{
     mirroring::mirror::{BindingRow, GroupMembers, RowState},
     steering::plan::is_steering,
 };
 pub use other_bridges::OtherSources;
-pub use report::{BindingsReport, FollowerBindings, report};
+pub use report::report;
+pub(crate) use report::{BindingsReport, FollowerBindings};
 use tokio::time::sleep;
-pub use watch::{Record, Watch};
+pub use watch::Watch;
 
 use self::{not_mirrored::MirrorExclusions, report::Difference};
 use super::audit::select_groups;

@@ -56,7 +56,7 @@ impl<'a> OtherSources<'a> {
     /// Sets whether the source on the examined bridge is the default network's gateway router. That
     /// router is never a follower, so its rows cannot be copies, regardless of their timestamps.
     #[must_use]
-    pub fn with_default_router(mut self, is_default: bool) -> Self {
+    pub(crate) fn with_default_router(mut self, is_default: bool) -> Self {
         self.is_default_router = is_default;
         self
     }

@@ -97,7 +97,7 @@ impl Mirror {
     /// Returns the external ports of followers whose row for `ip` disagrees with `mac`, provided
     /// that the source lacks a row. In that case the source ignores announcements, so these
     /// followers need the frame itself.
-    pub fn followers_with_other_mac(
+    pub(crate) fn followers_with_other_mac(
         &self,
         ip: IpAddr,
         mac: Mac,
@@ -115,7 +115,7 @@ impl Mirror {
 
     /// Returns the neighbours that only followers have rows for, along with the newest row
     /// timestamp in ms since the epoch.
-    pub fn unknown_to_source(&self) -> impl Iterator<Item = (IpAddr, i64)> {
+    pub(crate) fn unknown_to_source(&self) -> impl Iterator<Item = (IpAddr, i64)> {
         self.table
             .ips()
             .filter(|ip| self.table.source_binding(*ip).is_none())

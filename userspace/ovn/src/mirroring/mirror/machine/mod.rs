@@ -152,7 +152,7 @@ impl Mirror {
 
     /// Creates a mirror for another bridge, with the same settings and rows but without a group.
     #[must_use]
-    pub fn for_other_bridge(&self) -> Self {
+    pub(crate) fn for_other_bridge(&self) -> Self {
         Self {
             table: self.table.clone(),
             ..Self::new(self.settings)

@@ -119,7 +119,7 @@ impl Mirror {
 
     /// Whether a follower without a row uses the source's binding.
     #[must_use]
-    pub const fn has_shared_lookup(&self) -> bool {
+    pub(crate) const fn has_shared_lookup(&self) -> bool {
         self.rows_needed_by_lookup.is_some()
     }
 
@@ -146,7 +146,7 @@ impl Mirror {
 
     /// Returns the MACs that the followers must keep using, whatever the source's row says. The
     /// mirror pins them because that row may hold a MAC that it has not accepted.
-    pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
+    pub(crate) fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let source_has_row = |ip| {
             self.group
                 .source

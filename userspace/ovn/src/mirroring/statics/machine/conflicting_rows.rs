@@ -20,13 +20,13 @@ use crate::mirroring::statics::{
 )]
 pub struct ConflictingRow {
     /// The follower's external port.
-    pub port: Arc<str>,
+    pub(crate) port: Arc<str>,
     /// The node's address.
-    pub ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// The node's MAC.
-    pub wanted: Mac,
+    pub(crate) wanted: Mac,
     /// The foreign row's UUID.
-    pub row: Uuid,
+    pub(crate) row: Uuid,
 }
 
 impl StaticBindings {

@@ -90,7 +90,7 @@ impl StaticBindings {
     /// Returns the next urgent transaction, which deletes the rows on leaving, deleted or recreated
     /// ports. It is only blocked by the previous urgent transaction or by the pause after a
     /// failure.
-    pub fn take_urgent_batch(&mut self, now: Millis) -> Option<Batch> {
+    pub(crate) fn take_urgent_batch(&mut self, now: Millis) -> Option<Batch> {
         if !self.synced || !self.targets_known {
             return None;
         }

@@ -26,9 +26,9 @@ pub(crate) enum Notification {
 #[derive(Debug)]
 pub(crate) struct Server {
     /// The rows, each with the text of its `ip` column.
-    pub rows: BTreeMap<Uuid, (StaticRow, String)>,
+    pub(crate) rows: BTreeMap<Uuid, (StaticRow, String)>,
     /// The router ports that exist.
-    pub ports: BTreeMap<Arc<str>, Uuid>,
+    pub(crate) ports: BTreeMap<Arc<str>, Uuid>,
     pub(crate) outbox: VecDeque<Notification>,
     /// If set, the next transaction fails with this error.
     pub(crate) next_failure: Option<FailureKind>,

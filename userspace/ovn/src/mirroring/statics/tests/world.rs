@@ -63,12 +63,12 @@ pub(crate) fn wanted_bindings(
 
 pub(crate) struct Harness {
     pub(crate) machine: StaticBindings,
-    pub server: Server,
-    pub now: Millis,
-    pub settings: Settings,
-    pub mode: Mode,
-    pub targets: Vec<Target>,
-    pub wanted: Option<WantedBindings>,
+    pub(crate) server: Server,
+    pub(crate) now: Millis,
+    pub(crate) settings: Settings,
+    pub(crate) mode: Mode,
+    pub(crate) targets: Vec<Target>,
+    pub(crate) wanted: Option<WantedBindings>,
 }
 
 impl Harness {

@@ -20,7 +20,7 @@ use neighsteer_ovn::{
     mirroring::mirror::{BindingRow, GroupMembers, Member, Settings, compare_rows},
 };
 use neighsteer_ovsdb::value::Uuid;
-pub use record::Record;
+pub(crate) use record::Record;
 use record::{Event, Followers, Subject};
 
 use super::report::RowCounts;
@@ -117,7 +117,7 @@ impl Watch {
 
     /// Whether a row or a bridge's routers have changed since the last [`Watch::take`].
     #[must_use]
-    pub fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         !self.changed_neighbours.is_empty() || !self.changed_bridges.is_empty()
     }
 
