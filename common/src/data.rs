@@ -122,14 +122,8 @@ pub fn source<F: Frame>(frame: &F) -> Option<[u8; 16]> {
     }
 }
 
-/// The destination of a TCP SYN or an echo request, which a host answers unless it filters them.
-/// `None` for any other packet, and for one with IP options or extension headers.
-#[inline(always)]
-pub(crate) fn attempt_destination<F: Frame>(frame: &F) -> Option<[u8; 16]> {
-    attempt_target(frame).map(|(destination, _)| destination)
-}
-
-/// Like [`attempt_destination`], but also returns the target service.
+/// The destination and the service of a TCP SYN or an echo request, which a host answers unless it
+/// filters them. `None` for any other packet, and for one with IP options or extension headers.
 #[inline(always)]
 pub fn attempt_target<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
     let packet = TransportPacket::parse(frame)?;

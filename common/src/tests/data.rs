@@ -91,6 +91,10 @@ fn packet(family: Family, tag: Tag, protocol: u8, body: &[u8]) -> Vec<u8> {
     frame
 }
 
+fn attempt_destination(frame: &impl crate::frame::Frame) -> Option<[u8; 16]> {
+    data::attempt_target(frame).map(|(destination, _)| destination)
+}
+
 #[test]
 fn only_syn_and_echo_request_are_attempts() {
     let tcp = |flags| tcp_header(0, 0, flags);
@@ -121,7 +125,7 @@ fn only_syn_and_echo_request_are_attempts() {
                 None
             };
             assert_eq!(
-                data::attempt_destination(&bytes).map(Host::from_address),
+                attempt_destination(&bytes).map(Host::from_address),
                 expected,
                 "{frame:02x?}"
             );
@@ -137,10 +141,7 @@ fn only_syn_and_echo_request_are_attempts() {
 fn non_first_fragment_is_not_an_attempt() {
     let mut frame = packet(Ipv4, Untagged, ICMP, ECHO_REQUEST);
     frame[21] = 1; // Fragment offset
-    assert_eq!(
-        data::attempt_destination(&Bytes::from(frame.as_slice())),
-        None
-    );
+    assert_eq!(attempt_destination(&Bytes::from(frame.as_slice())), None);
 }
 
 /// Swaps a packet's addresses, so that it goes from host 2 to host 1.
@@ -191,7 +192,7 @@ fn attempt_and_reply_share_unique_service_id() {
             let (_, service) = data::attempt_target(&attempt).unwrap();
             assert_eq!(data::answering_service(&answer), Some(service));
             assert_eq!(data::answering_service(&attempt), None);
-            assert_eq!(data::attempt_destination(&answer), None);
+            assert_eq!(attempt_destination(&answer), None);
             assert_eq!(service.is_echo, protocol == icmp.protocol);
             assert!(ids.insert(service.id), "duplicate service ID");
         }
@@ -215,7 +216,7 @@ fn fast_path_matches_only_bulk_traffic() {
             let is_bulk = [UDP, GRE, ESP, SCTP].contains(&protocol)
                 || (protocol == TCP && byte & (SYN | RST) == 0);
             assert_eq!(data::is_bulk(&bytes), is_bulk, "{frame:02x?}");
-            let needs_slow_path = data::attempt_destination(&bytes).is_some()
+            let needs_slow_path = attempt_destination(&bytes).is_some()
                 || data::answering_service(&bytes).is_some()
                 || crate::classify::ParsedHeaders::parse(&bytes).is_neighbour();
             assert!(!(is_bulk && needs_slow_path), "{frame:02x?}");

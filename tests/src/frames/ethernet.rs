@@ -52,6 +52,7 @@ impl Tag {
 
     /// A service tag (0x88a8) without priority.
     #[must_use]
+    #[cfg(test)]
     pub(crate) const fn service(vlan_id: u16) -> Self {
         Self {
             tpid: TPID_S,
@@ -61,6 +62,7 @@ impl Tag {
 
     /// Sets the priority (0..=7).
     #[must_use]
+    #[cfg(test)]
     pub(crate) const fn with_priority(mut self, priority: u8) -> Self {
         self.tci = (self.tci & 0x1fff) | ((priority as u16) << 13);
         self
@@ -94,6 +96,7 @@ pub struct Snap {
 impl Snap {
     /// Builds the headers that RFC 1042 requires.
     #[must_use]
+    #[cfg(test)]
     pub(crate) const fn new(ethertype: u16) -> Self {
         Self {
             length: None,
@@ -130,6 +133,7 @@ impl EthernetFrame {
 
     /// Converts the frame to 802.3 with LLC and SNAP (RFC 1042).
     #[must_use]
+    #[cfg(test)]
     pub(crate) fn in_snap(mut self) -> Self {
         if let Framing::Type(ethertype) = self.framing {
             self.framing = Framing::Snap(Snap::new(ethertype));

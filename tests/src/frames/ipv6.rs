@@ -107,6 +107,7 @@ pub struct Ipv6 {
 impl Ipv6 {
     /// Appends an extension header.
     #[must_use]
+    #[cfg(test)]
     pub(crate) fn with(mut self, extension: Extension) -> Self {
         self.extensions.push(extension);
         self

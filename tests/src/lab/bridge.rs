@@ -85,16 +85,6 @@ impl Lab {
         self.set_flows(FlowSet::Legacy)
     }
 
-    /// Returns the networks in the order the fan-out flow outputs to them. `FLOOD` and `NORMAL` use
-    /// a different order.
-    ///
-    /// # Errors
-    /// If a port is missing.
-    pub(crate) fn fan_out(&self) -> Result<Vec<Network>> {
-        let patches = self.bridge_ports()?.fan_out();
-        Ok(patches.into_iter().map(|(network, _)| network).collect())
-    }
-
     /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next
     /// [`Lab::set_flows`].
     ///

@@ -43,8 +43,6 @@ impl OvnVersion {
     /// OVN 26.03 and Open vSwitch 4.0. Only available while Debian sid ships them, so tests use
     /// [`Self::newest`] instead.
     pub const V26_03: Self = Self { year: 26, month: 3 };
-    /// OVN 26.09. Only available while Debian sid or experimental ships it.
-    pub(crate) const V26_09: Self = Self { year: 26, month: 9 };
     /// The versions in stable Debian releases, oldest first. These are always available.
     pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 
@@ -248,7 +246,10 @@ mod tests {
     #[test]
     fn version_uses_canonical_format() {
         assert_eq!("26.03".parse::<OvnVersion>().unwrap(), OvnVersion::V26_03);
-        assert_eq!(serde_json::json!(OvnVersion::V26_09), "26.09");
+        assert_eq!(
+            serde_json::json!(OvnVersion { year: 26, month: 9 }),
+            "26.09"
+        );
         for invalid in ["26.3", "26.03.1", "26", "sid", ""] {
             assert!(invalid.parse::<OvnVersion>().is_err(), "{invalid}");
         }

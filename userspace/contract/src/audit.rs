@@ -5,7 +5,7 @@
 //! Steering flows stop fan-out, the copying of one frame to every gateway router. The resolver is
 //! the part of the agent that answers the routers' ARP requests and NS.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{
     lists::{List, TruncatedList},
@@ -17,7 +17,7 @@ use crate::{
 /// Audit results for one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default, F: Deserialize<'de>"))]
-pub struct Audit<T = Text, F = Finding> {
+pub struct Audit<T = Text, F = IgnoredAny> {
     pub bridge: T,
     /// Whether the bridge has a steering flow.
     pub steered: bool,
@@ -76,13 +76,6 @@ impl<T> Verdict<T> {
             need: Some(need),
         }
     }
-}
-
-/// An audit finding. Only the kind is parsed, since the remaining fields vary by kind.
-#[derive(Debug, Deserialize)]
-pub struct Finding {
-    /// The kind of finding, such as `fan-out`.
-    pub(crate) finding: Text,
 }
 
 /// The cost of processing one frame from the uplink in Open vSwitch.

@@ -9,7 +9,7 @@ use std::{
 
 use aya::{
     Pod,
-    maps::{Array, HashMap, IterableMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
+    maps::{HashMap, IterableMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
     programs::{TcAttachType, links::LinkType},
 };
 use neighsteer_common::{
@@ -35,9 +35,6 @@ use super::{
     owners::{self, PinDirectory},
     pins::{self, Pins},
 };
-
-/// The flags argument of a plain BPF map lookup.
-const NO_FLAGS: u64 = 0;
 
 /// One counter, summed over the CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -276,76 +273,6 @@ pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>,
         last_seen_ns: counts.last_seen_ns,
     });
     Ok(requested.collect())
-}
-
-/// The addresses with unanswered TCP SYNs or echo requests. Empty with XDP.
-///
-/// If the MAC that last answered ([`abi::Attempts::answered_by`]) has stopped responding, the entry
-/// comes with the time of the first attempt since then. It is comparable with [`now_ns`].
-///
-/// # Errors
-/// If nothing is attached, the attached program predates these maps, or they cannot be read.
-pub(crate) fn unanswered_attempts(
-    interface: &str,
-    bpffs: &Path,
-) -> Result<Vec<(abi::Attempts, Option<u64>)>, DatapathError> {
-    let attempts: Array<_, abi::Attempts> =
-        open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
-    let silent_since_by_mac: Array<_, u64> =
-        open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
-    let unanswered = attempts
-        .iter()
-        .flatten()
-        .filter(|attempts| attempts.count > 0)
-        .map(|attempts| {
-            // Zero means "none", both as a MAC and as a time.
-            let replier_mac = attempts.answered_by;
-            let has_replier = replier_mac != [0; 6];
-            let silent_since_ns = silent_since_by_mac
-                .get(&abi::silent_slot(replier_mac), NO_FLAGS)
-                .ok()
-                .filter(|ns| *ns > 0 && has_replier);
-            (attempts, silent_since_ns)
-        });
-    Ok(unanswered.collect())
-}
-
-/// Filters `macs` to those from which `interface` has received a unicast ARP reply, NA or RA for
-/// `address` since `since_ns` ([`now_ns`]). Looks up only their map entries.
-///
-/// # Errors
-/// If nothing is attached, or its map cannot be read.
-pub(crate) fn macs_that_replied(
-    interface: &str,
-    bpffs: &Path,
-    (vlan, address): (u16, IpAddr),
-    macs: &[Mac],
-    since_ns: u64,
-) -> Result<Vec<Mac>, DatapathError> {
-    let map: HashMap<_, NeighbourKey, NeighbourCounts> =
-        open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
-    let interface_index = if_nametoindex(interface).unwrap_or_default();
-    let address = match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped(),
-        IpAddr::V6(address) => address,
-    };
-    let has_replied = |mac: &Mac| {
-        // Direct and proxied replies have separate entries, so look up both.
-        [0, 1].into_iter().any(|proxied| {
-            let key = NeighbourKey {
-                interface_index,
-                vlan,
-                mac: mac.0,
-                address: address.octets(),
-                direction: Direction::Ingress as u8,
-                proxied,
-                reserved: [0; 2],
-            };
-            map.get(&key, NO_FLAGS)
-                .is_ok_and(|counts| counts.last_answer_ns >= since_ns)
-        })
-    };
-    Ok(macs.iter().copied().filter(has_replied).collect())
 }
 
 /// Reads the `limit` most recently seen entries of a pinned LRU map. The limit keeps the callers'

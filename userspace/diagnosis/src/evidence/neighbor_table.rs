@@ -210,16 +210,6 @@ impl NeighborTable {
         self.neighbours.get(&key)
     }
 
-    /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
-    /// excluding proxied claims. A MAC appears once per address and port.
-    pub(crate) fn recent_senders(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
-        self.neighbours
-            .values()
-            .flat_map(|neighbour| &neighbour.claims)
-            .filter(move |claim| !claim.is_proxied && claim.is_incoming() && claim.is_recent(now))
-            .map(|claim| ((claim.claimed().vlan, claim.mac), claim.last))
-    }
-
     /// Like [`recent_senders`](Self::recent_senders), but limited to frames that the bridge learns
     /// from. For NDP that means announcements only, because OVN-Kubernetes forwards unicast NDP
     /// without using `NORMAL`.

@@ -53,7 +53,7 @@ impl BindingTable {
     /// Returns the number of rows.
     #[must_use]
     pub fn rows(&self) -> usize {
-        self.table.len()
+        self.table.row_count()
     }
 
     /// The number of distinct IP addresses in the rows.

@@ -22,8 +22,8 @@ use neighsteer_ovn::{
 
 use super::{Affected, Cause, Diagnosis, Finding, merge_findings::merge_by_cause};
 use crate::evidence::{
-    Attempts, Bindings, Destinations, FdbHistory, IpTraffic, NeighborTable, Neighbour,
-    OwnAddresses, RequestTable, VlanAddress,
+    Attempts, Bindings, FdbHistory, IpTraffic, NeighborTable, Neighbour, OwnAddresses,
+    RequestTable, VlanAddress,
 };
 
 /// References to the data that was collected for one bridge.
@@ -73,12 +73,6 @@ impl<'a> Evidence<'a> {
             WantedBinding::Binding(mac) => Some(*mac),
             WantedBinding::Keep => None,
         }
-    }
-
-    /// Returns a display name for the network whose router owns the external port `port`.
-    #[must_use]
-    pub(crate) fn network(&self, port: &str) -> Arc<str> {
-        self.describe_network(port)
     }
 
     /// Formats the network of the external port `port` for a message, as in "network blue".
@@ -156,19 +150,9 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    /// Like [`diagnose_with`](Self::diagnose_with), for an uplink whose paths are not known.
-    #[must_use]
-    pub(crate) fn diagnose(&self) -> Vec<Finding> {
-        self.diagnose_with(&IpTraffic::new(
-            &|_| None,
-            &Destinations::default(),
-            self.gateway,
-        ))
-    }
-
     /// Runs the detectors and returns the bridge's current findings.
     #[must_use]
-    pub fn diagnose_with(&self, traffic: &IpTraffic<'_>) -> Vec<Finding> {
+    pub fn diagnose(&self, traffic: &IpTraffic<'_>) -> Vec<Finding> {
         let mut findings: Vec<_> = self.check_flood().into_iter().collect();
         findings.extend(self.check_lookup_limit());
         self.check_fdb(&mut findings);

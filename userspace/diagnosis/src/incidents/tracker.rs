@@ -66,18 +66,8 @@ pub struct Incidents {
 
 impl Incidents {
     /// Applies the full set of current findings and returns the incidents that opened or closed. An
-    /// incident closes once its finding has been absent for 10 s (3 s for `silent-host`).
-    pub(crate) fn update(
-        &mut self,
-        findings: impl IntoIterator<Item = Finding>,
-        now: Now,
-    ) -> Vec<Incident> {
-        let never_unchecked = |_: &Incident| false;
-        self.update_partly(findings, never_unchecked, now)
-    }
-
-    /// Like [`update`](Self::update), but keeps an incident open if `is_unchecked` returns true for
-    /// it, meaning that its check could not run this time.
+    /// incident closes once its finding has been absent for 10 s (3 s for `silent-host`). It stays
+    /// open while `is_unchecked` returns true for it, meaning that its check could not run.
     pub fn update_partly(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,

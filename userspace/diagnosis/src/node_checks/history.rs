@@ -126,19 +126,7 @@ pub struct FaultHistory {
 }
 
 impl FaultHistory {
-    /// Stores the result of a check that ran from `began` to `ended`.
-    pub(crate) fn update(
-        &mut self,
-        check: &Check,
-        faults: impl IntoIterator<Item = Fault>,
-        began: Millis,
-        ended: Millis,
-    ) {
-        let never_unchecked = |_: &Fault| false;
-        self.update_partly(check, faults, never_unchecked, [began, ended]);
-    }
-
-    /// Like [`update`](Self::update), but for a check that only partly succeeded. Confirmed faults
+    /// Stores the result of a check, which may have succeeded only in part. Confirmed faults
     /// are retained if `is_unchecked` returns `true` for them.
     pub fn update_partly(
         &mut self,

@@ -13,6 +13,20 @@ use crate::{
     incidents::{Cause, Diagnosis, Finding, Incidents},
 };
 
+impl FaultHistory {
+    /// Stores the result of a check that has fully succeeded.
+    pub(crate) fn update(
+        &mut self,
+        check: &Check,
+        faults: impl IntoIterator<Item = Fault>,
+        began: Millis,
+        ended: Millis,
+    ) {
+        let never_unchecked = |_: &Fault| false;
+        self.update_partly(check, faults, never_unchecked, [began, ended]);
+    }
+}
+
 const CHECK_INTERVAL_SECS: usize = 6;
 /// With a check every 6 s, the first one after the 15.5 s grace period.
 const AFTER_GRACE_SECS: u64 = 18;

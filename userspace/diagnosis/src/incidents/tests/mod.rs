@@ -46,6 +46,18 @@ use crate::evidence::{
     RequestTable, SenderCounts, VlanAddress,
 };
 
+impl Incidents {
+    /// Applies the findings of a round in which every check has run.
+    pub(crate) fn update(
+        &mut self,
+        findings: impl IntoIterator<Item = Finding>,
+        now: Now,
+    ) -> Vec<Incident> {
+        let never_unchecked = |_: &Incident| false;
+        self.update_partly(findings, never_unchecked, now)
+    }
+}
+
 const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// The interval between eBPF counter readings, in ms.
@@ -343,7 +355,7 @@ impl Segment {
             let traffic = IpTraffic::new(&read_path, &self.destinations, &gateway);
             self.records = inspection.records(&self.destinations, &traffic);
             inspection.ignore_nodes_without_static_bindings(self.strategy);
-            let mut findings = inspection.diagnose_with(&traffic);
+            let mut findings = inspection.diagnose(&traffic);
             findings.extend(self.meters.assess(&[inspection], &findings));
             changes.extend(self.incidents.update(findings, now));
         }

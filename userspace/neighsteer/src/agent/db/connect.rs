@@ -36,8 +36,6 @@ use crate::agent::{
     errors::format_error_chain,
 };
 
-/// Builds the monitor request for a database, excluding the MAC binding tables.
-
 /// If connecting takes longer than this, start watching the Open_vSwitch row in case the chassis
 /// IDs change.
 const SLOW_START: Duration = Duration::from_secs(1);

@@ -272,7 +272,7 @@ fn start_driver(
     let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
     // The task reports how ovnkube-node handles ARP and NDP on each bridge.
     let (behaviours_sender, manager_behaviours) = watch::channel(Managers::new());
-    let steering_failed = thread.supervise(task.run_and_report(behaviours_sender));
+    let steering_failed = thread.supervise(task.run(behaviours_sender));
 
     // Set up the mirrors, the monitor and the static bindings.
     let mirrors = start_mirrors(&config, &databases, &clock, dpu_host.is_some())?;

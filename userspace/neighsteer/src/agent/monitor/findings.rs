@@ -174,7 +174,7 @@ impl NeighbourMonitor {
             };
             let read_path = |path| read_path(bridge, path);
             let traffic = IpTraffic::new(&read_path, &state.destinations, &state.gateway);
-            let mut bridge_findings = inspection.diagnose_with(&traffic);
+            let mut bridge_findings = inspection.diagnose(&traffic);
             // Keep a silent neighbour's finding until it answers again. Skip this if some of the
             // bridge's traffic is invisible to us (a blind spot), since we could miss the answer.
             if state.blind_spot.is_none() {

@@ -216,7 +216,6 @@ impl NeighbourMonitor {
             }
             // `Tables` carries everything read from the switch: FDBs, meters and service addresses.
             Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),
-            Some(Pending::Poll(PollResult::Missed(routers))) => self.set_missed_routers(routers),
             Some(Pending::Southbound(event)) => {
                 if let Some(southbound) = &mut self.southbound {
                     southbound.apply(event, self.clock.now().at);

@@ -17,7 +17,6 @@ use tokio::{
 
 use super::{
     counters::{Interfaces, Reading, read_all},
-    resubmits::MissedRouters,
     services,
     switch::{self, DropTotals, FdbReader, SwitchStats, integration_bridge},
 };
@@ -37,9 +36,6 @@ pub(crate) enum PollResult {
     Reading(Reading),
     /// The FDBs and meters of Open vSwitch.
     Tables(SwitchStats),
-    /// The gateway routers that a fanned-out frame does not reach. The poller does not produce
-    /// this variant.
-    Missed(MissedRouters),
 }
 
 /// The connections to ovs-vswitchd that stay open between reads.

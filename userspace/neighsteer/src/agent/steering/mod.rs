@@ -33,15 +33,10 @@ pub(crate) use shared::Managers;
 pub(crate) use shared::{Statuses, Steering};
 
 impl Steering {
-    /// Runs one task per bridge in `desired`. Returns when the `desired` sender is dropped or a
-    /// task exits unexpectedly.
-    pub(crate) async fn run(self) {
-        self.run_and_report(watch::Sender::default()).await;
-    }
-
-    /// Like [`run`](Self::run), but also publishes the ovnkube-node behaviour detected by each
-    /// comparison.
-    pub(crate) async fn run_and_report(self, manager_behaviours: watch::Sender<Managers>) {
+    /// Runs a task for each desired bridge, and publishes the ovnkube-node behaviour that each
+    /// comparison detects. Returns when the `desired` sender is dropped or a task exits
+    /// unexpectedly.
+    pub(crate) async fn run(self, manager_behaviours: watch::Sender<Managers>) {
         let steering = Arc::new(self);
         let mut desired = steering.desired.clone();
         let mut tasks = JoinSet::new();

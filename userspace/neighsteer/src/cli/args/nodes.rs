@@ -49,6 +49,7 @@ pub(crate) struct NodeArgs {
     node_bindings: Option<Strategy>,
     /// The maximum number of static bindings on OVN before 25.03. If more are needed, none are
     /// written, as with --node-bindings asked
+    // On those versions, a northd iteration takes 4 s with 10,000 rows and 100 s with 50,000.
     #[arg(
         long,
         env = "NEIGHSTEER_NODE_STATIC_ROWS",

@@ -225,7 +225,7 @@ impl Table {
     }
 
     /// The number of rows.
-    pub fn len(&self) -> usize {
+    pub fn row_count(&self) -> usize {
         self.rows.len()
     }
 
@@ -243,7 +243,7 @@ impl Table {
     /// slots of empty ports.
     pub fn upsert(&mut self, row: &BindingRow) {
         // Pruning scans every row, so wait until at least half of the ports are unused.
-        if self.ports.len() > 2 * self.len() {
+        if self.ports.len() > 2 * self.row_count() {
             // Only a mirror has member routers whose slots must be kept.
             let is_member = |_| false;
             self.remove_unused_ports(is_member);

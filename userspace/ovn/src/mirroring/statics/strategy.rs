@@ -27,10 +27,6 @@ impl fmt::Display for Strategy {
     }
 }
 
-/// Default limit on static bindings before OVN 25.03. On those versions, a northd iteration takes
-/// 4 s with 10,000 rows and 100 s with 50,000.
-pub(crate) const DEFAULT_ROW_LIMIT: usize = 5_000;
-
 /// The reason a [`Strategy`] was chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "why")]

@@ -58,16 +58,6 @@ impl BridgeBindings {
         }
         addresses
     }
-
-    /// Returns the node addresses that routers resolve on demand. Empty for [`Strategy::Static`].
-    #[must_use]
-    pub(crate) fn on_demand_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
-        match strategy {
-            // This strategy writes no static rows: routers send ARP or NDP requests instead.
-            Strategy::Asked => self.bound_addresses().collect(),
-            Strategy::Static => BTreeSet::new(),
-        }
-    }
 }
 
 /// The desired static bindings for all bridges.

@@ -4,7 +4,7 @@
 //! * [`Gateway::role`] classifies an address as local, a neighbour or remote.
 //! * [`Gateway::accepts`] and [`Gateway::learns_from`] predict which frames OVN learns from.
 //! * [`Northbound::path`] evaluates routes and policies for a pod's packet.
-//! * [`network_name`] and [`network_of_router`] map OVN names to Kubernetes names.
+//! * [`network_name`] maps OVN names to Kubernetes names.
 
 mod address_roles;
 pub(crate) mod announcement;

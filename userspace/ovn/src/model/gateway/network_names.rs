@@ -4,8 +4,6 @@
 //! as `cluster_udn_NAME`. Both are reversible because Kubernetes names can't contain underscores.
 //! Router names are not, because hyphens are replaced with dots.
 
-use crate::model::topology::Topology;
-
 /// Converts an OVN network name (`k8s.ovn.org/network`) to its Kubernetes name: `namespace/name`
 /// for a UDN, `name` for a cluster UDN, and `default` for `None`. Other names are returned
 /// unchanged.
@@ -23,18 +21,6 @@ pub fn network_name(network: Option<&str>) -> String {
         (Some(name), _) => name.to_owned(),
         (None, Some((namespace, name))) => format!("{namespace}/{name}"),
     }
-}
-
-/// Returns the [`network_name`] for a gateway router, looked up by router name or external port
-/// name.
-#[must_use]
-pub(crate) fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
-    let router = topology
-        .groups
-        .iter()
-        .flat_map(|group| group.routers())
-        .find(|candidate| *candidate.name == *router || *candidate.external_port == *router)?;
-    Some(network_name(router.network.as_deref()))
 }
 
 /// Returns `true` if `name` matches either the Kubernetes or the OVN name for `network`.
@@ -64,12 +50,13 @@ mod tests {
         for (router, name) in [
             ("GR_node-1", "default"),
             ("GR_blue_blue.net_node-1", "blue/blue-net"),
-            ("rtoe-GR_team.a_net_node-1", "team-a/net"),
+            ("GR_team.a_net_node-1", "team-a/net"),
             ("GR_cluster_udn_l2.wide_node-1", "l2-wide"),
         ] {
-            assert_eq!(network_of_router(&topology, router).unwrap(), name);
+            let mut routers = topology.groups.iter().flat_map(|group| group.routers());
+            let found = routers.find(|found| *found.name == *router).unwrap();
+            assert_eq!(network_name(found.network.as_deref()), name);
         }
-        assert_eq!(network_of_router(&topology, "GR_other"), None);
     }
 
     #[test]

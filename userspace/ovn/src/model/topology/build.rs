@@ -42,14 +42,8 @@ pub fn build(rows: &Rows, incumbents: &Incumbents) -> Topology {
     Builder::new(rows, None).build(incumbents)
 }
 
-/// Like [`build()`], but on a DPU, where the host is behind a representor.
-#[must_use]
-pub(crate) fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology {
-    Builder::new(rows, Some(dpu)).build(incumbents)
-}
-
-/// Like [`build()`] and [`build_on_dpu`], but takes the host's ports from `answers`. Also returns
-/// the bridges that need an answer, whether or not they have one.
+/// Like [`build()`], but takes the host's ports from `answers`, or a `dpu`'s representors. Also
+/// returns the bridges that need an answer, whether or not they have one.
 ///
 /// A caller that `only_observes` keeps a bridge whose FDB or settings contradict ovnkube-node's flows.
 #[must_use]

@@ -35,8 +35,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
-#[cfg(test)]
-pub(crate) use build::build_on_dpu;
 pub use build::{build, build_with_answers, is_mapped};
 pub use dpu::Dpu;
 pub use external_ports::external_ports;

@@ -80,14 +80,9 @@ impl Scanners {
         }
     }
 
-    /// Advances by one second and returns the full set of routers that should be rate-limited.
-    /// `has_answered` checks whether a requested address has been resolved.
-    pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
-        self.tick_after(Duration::from_secs(1), has_answered)
-    }
-
-    /// Like [`tick`](Self::tick), but allows for late ticks by computing rates over the time
-    /// `elapsed` since the previous one.
+    /// Returns the full set of routers that should be rate-limited, by their rates over the time
+    /// `elapsed` since the previous tick. `has_answered` checks whether a requested address has
+    /// been resolved.
     pub fn tick_after(
         &mut self,
         elapsed: Duration,

@@ -9,6 +9,13 @@ use crate::{
     },
 };
 
+impl Scanners {
+    /// Advances by one second.
+    pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
+        self.tick_after(Duration::from_secs(1), has_answered)
+    }
+}
+
 const LIVE_HOST: [u8; 4] = [10, 0, 0, 1];
 const DEAD_HOST: [u8; 4] = [10, 0, 0, 2];
 const NO_TRAFFIC: &[Traffic<'_>] = &[];

@@ -16,7 +16,7 @@ use super::{End, Event, Redirect, Status};
 use crate::{
     base::time::Millis,
     model::{
-        gateway::{Gateway, announcement::Announcement, known_macs::Bindings},
+        gateway::{Gateway, known_macs::Bindings},
         routes::Routing,
         topology::BridgeGroup,
     },
@@ -143,33 +143,13 @@ pub struct Redirects {
 }
 
 impl Redirects {
-    /// Starts redirects for `announcements`, removes finished ones, and returns an event for each
-    /// change. `announcements` must be in arrival order, and `lookup_rows` returns the routers'
-    /// current bindings for an address.
+    /// Starts redirects for `locations`, removes finished ones, and returns an event for each
+    /// change. `locations` has each address with the MAC that it is known to be at, in arrival
+    /// order, and `lookup_rows` returns the routers' current bindings for an address.
     ///
     /// This must also be called when the rows or the group change, after
     /// [`on_counter_reading`](Self::on_counter_reading), and at
     /// [`next_deadline`](Self::next_deadline).
-    pub(crate) fn update(
-        &mut self,
-        group: &BridgeGroup,
-        routing: &Routing,
-        announcements: &[Announcement],
-        lookup_rows: impl Fn(IpAddr) -> Bindings,
-        now: Millis,
-    ) -> Vec<Event> {
-        let mut locations = Vec::new();
-        if !announcements.is_empty() {
-            let gateway = Gateway::for_group(group);
-            let accepted = announcements
-                .iter()
-                .filter(|frame| frame.is_accepted(group, &gateway));
-            locations.extend(accepted.map(Announcement::sender));
-        }
-        self.follow(group, routing, &locations, lookup_rows, now)
-    }
-
-    /// Like [`update`](Self::update), but takes each address with the MAC that it is known to be at.
     pub fn follow(
         &mut self,
         group: &BridgeGroup,

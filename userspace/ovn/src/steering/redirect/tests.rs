@@ -20,12 +20,34 @@ use crate::{
     fixtures::Recorded,
     model::{
         frames::{Message, NeighbourMessage},
-        gateway::{announcement::Announcement, known_macs::Bindings},
+        gateway::{Gateway, announcement::Announcement, known_macs::Bindings},
         prefix::Prefix,
         routes::Routing,
         topology::{BridgeGroup, OnLink},
     },
 };
+
+impl Redirects {
+    /// Follows the `announcements` that OVN accepts.
+    pub(crate) fn update(
+        &mut self,
+        group: &BridgeGroup,
+        routing: &Routing,
+        announcements: &[Announcement],
+        lookup_rows: impl Fn(IpAddr) -> Bindings,
+        now: Millis,
+    ) -> Vec<Event> {
+        let mut locations = Vec::new();
+        if !announcements.is_empty() {
+            let gateway = Gateway::for_group(group);
+            let accepted = announcements
+                .iter()
+                .filter(|frame| frame.is_accepted(group, &gateway));
+            locations.extend(accepted.map(Announcement::sender));
+        }
+        self.follow(group, routing, &locations, lookup_rows, now)
+    }
+}
 
 pub(super) const GATEWAY: &str = "172.18.0.1";
 pub(super) const SECOND_GATEWAY: &str = "172.18.0.2";

@@ -1,6 +1,6 @@
 //! Builders for the operations that make up a transaction (RFC 7047, 5.2).
 
-use std::{borrow::Cow, collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use serde::Serialize;
 
@@ -94,7 +94,7 @@ pub struct Wait {
     columns: Vec<Name>,
     until: &'static str,
     rows: Vec<BTreeMap<Name, Datum>>,
-    /// How long the server may wait for the condition, in milliseconds.
+    /// Always 0, so that the server does not wait for the condition.
     timeout: u64,
 }
 
@@ -173,7 +173,7 @@ impl Operation {
     }
 
     /// Starts a wait, which checks that `columns` in the matching rows equal the rows passed to
-    /// [`Wait::row`]. Without a timeout, the check succeeds or fails immediately.
+    /// [`Wait::row`]. The check succeeds or fails immediately.
     pub fn wait<C: Into<Name>>(
         table: impl Into<Name>,
         columns: impl IntoIterator<Item = C>,
@@ -254,13 +254,6 @@ impl Wait {
     #[must_use]
     pub const fn until_different(mut self) -> Self {
         self.until = "!=";
-        self
-    }
-
-    /// Sets how long the server waits for the condition before it fails the transaction.
-    #[must_use]
-    pub(crate) fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         self
     }
 }

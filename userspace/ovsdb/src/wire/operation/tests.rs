@@ -56,11 +56,10 @@ fn operations_serialise_to_rfc_7047_format() {
                 Operation::wait("T", ["a"])
                     .by_uuid(row())
                     .row([("a", Datum::from(1))])
-                    .until_different()
-                    .timeout(Duration::from_millis(1500)),
+                    .until_different(),
             ),
             format!(
-                r#"{{"op":"wait","table":"T",{by_uuid},"columns":["a"],"until":"!=","rows":[{{"a":1}}],"timeout":1500}}"#
+                r#"{{"op":"wait","table":"T",{by_uuid},"columns":["a"],"until":"!=","rows":[{{"a":1}}],"timeout":0}}"#
             ),
         ),
         (

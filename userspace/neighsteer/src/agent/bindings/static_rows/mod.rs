@@ -5,7 +5,6 @@
 //! wrote. A legacy row ([`Owner::Earlier`]) was written by an earlier release, and is found by a
 //! survey, a one-off read of the table.
 
-pub(crate) mod missing_ports;
 pub(crate) mod survey;
 
 use std::{

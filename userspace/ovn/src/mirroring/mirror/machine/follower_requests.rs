@@ -1,7 +1,7 @@
 //! Tracks ARP requests and NS from followers that resolve a neighbour themselves, so that the
 //! mirror does not race with OVN to create their rows.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use neighsteer_common::ids::Mac;
 
@@ -92,25 +92,6 @@ impl Mirror {
     /// waiting for them. At most 64 are collected between calls.
     pub fn take_resolved(&mut self) -> BTreeMap<IpAddr, Mac> {
         std::mem::take(&mut self.resolved)
-    }
-
-    /// Returns the external ports of followers whose row for `ip` disagrees with `mac`, provided
-    /// that the source lacks a row. In that case the source ignores announcements, so these
-    /// followers need the frame itself.
-    pub(crate) fn followers_with_other_mac(
-        &self,
-        ip: IpAddr,
-        mac: Mac,
-    ) -> impl Iterator<Item = &Arc<str>> {
-        let follower_rows = match self.table.source_binding(ip) {
-            Some(_) => None,
-            None => Some(self.table.rows_for(ip)),
-        };
-        follower_rows
-            .into_iter()
-            .flatten()
-            .filter(move |(_, known_mac)| *known_mac != Some(mac))
-            .filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
 
     /// Returns the neighbours that only followers have rows for, along with the newest row

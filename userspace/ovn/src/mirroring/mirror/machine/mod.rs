@@ -150,15 +150,6 @@ impl Mirror {
         }
     }
 
-    /// Creates a mirror for another bridge, with the same settings and rows but without a group.
-    #[must_use]
-    pub(crate) fn for_other_bridge(&self) -> Self {
-        Self {
-            table: self.table.clone(),
-            ..Self::new(self.settings)
-        }
-    }
-
     /// Returns when to call [`take_batch`](Self::take_batch) next if no event arrives first. A time
     /// in the past means immediately. `None` means there is nothing to do until the next event.
     #[must_use]
@@ -227,7 +218,7 @@ impl Mirror {
             neighbour_limit: self.admission.max,
             left_out: excluded_neighbours,
             flapping_neighbours: self.flapping_neighbours(now),
-            rows: self.table.len(),
+            rows: self.table.row_count(),
             recipients: self.group.members.recipients,
             mode: self.mode_status(),
             // Follower requests that have not produced a row yet.

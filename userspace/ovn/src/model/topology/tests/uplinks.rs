@@ -7,7 +7,7 @@ use crate::{
     model::{
         representor::{PortName, SwitchPort},
         rows::monitored::Table,
-        topology::{BridgeGroup, Dpu, Incumbents, UplinkPath, build_on_dpu},
+        topology::{BridgeGroup, Dpu, HostAnswers, Incumbents, UplinkPath, build_with_answers},
     },
 };
 
@@ -240,9 +240,16 @@ fn check_dpf_uplink(port_type: &str) {
     };
     dpu.representors.cache(&"pf0hpf".into(), Ok(Some(port)));
     let dpu_group = |node: &Node| {
-        build_on_dpu(&node.rows(), &Incumbents::new(), &dpu)
-            .groups
-            .remove(0)
+        build_with_answers(
+            &node.rows(),
+            &Incumbents::new(),
+            Some(&dpu),
+            &HostAnswers::new(),
+            false,
+        )
+        .0
+        .groups
+        .remove(0)
     };
     assert_eq!(
         unmonitored_reason(&dpu_group(&node)),

@@ -10,7 +10,8 @@ use crate::{
     model::{
         representor::{PortName, Representors, SwitchPort},
         topology::{
-            Dpu, Incumbents, SkipReason, Topology, build_on_dpu, host_endpoint::HostEndpoint,
+            Dpu, HostAnswers, Incumbents, SkipReason, Topology, build_with_answers,
+            host_endpoint::HostEndpoint,
         },
     },
 };
@@ -47,7 +48,14 @@ fn node(vlan: i64) -> Node {
 }
 
 fn topology(node: &Node, dpu: &Dpu) -> Topology {
-    build_on_dpu(&node.rows(), &Incumbents::new(), dpu)
+    build_with_answers(
+        &node.rows(),
+        &Incumbents::new(),
+        Some(dpu),
+        &HostAnswers::new(),
+        false,
+    )
+    .0
 }
 
 fn default_dpu() -> Dpu {

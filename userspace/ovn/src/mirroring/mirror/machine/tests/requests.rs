@@ -124,24 +124,6 @@ fn resolved_neighbour_is_reported_only_if_awaited() {
 }
 
 #[test]
-fn stale_followers_need_announcement_if_source_lacks_row() {
-    let mut harness = with_recipients(ON_DEMAND, &["a", "b", "c"]);
-    harness.learn("a", IP, MAC_A);
-    harness.learn("b", IP, MAC_B);
-    harness.learn("elsewhere", IP, MAC_A);
-    let stale_ports = |harness: &Harness| {
-        harness
-            .mirror
-            .followers_with_other_mac(IP.parse().unwrap(), MAC_B)
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(stale_ports(&harness), ["a"]);
-    harness.learn("src", IP, MAC_A);
-    assert_eq!(stale_ports(&harness), Vec::<String>::new());
-}
-
-#[test]
 fn broadcast_request_for_known_neighbour_is_probe() {
     let mut harness = with_recipients(ON_DEMAND, &["a"]);
     ovn_creates_row(&mut harness, "a");
