@@ -164,10 +164,22 @@ fn text_in_another_encoding_is_named_and_binary_files_are_not() {
     let output = workdir.check_from("node").expect(EXIT_OK, &[HEALTHY_ROW]);
     assert!(!output.stdout.contains(advice), "{}", output.stdout);
 
-    workdir.write("node/a.log", without_mark(RESUBMIT_WARNING));
-    let log = format!("node/a.log: {advice}");
-    workdir.check_from("node").expect(EXIT_OK, &[&log]);
-    workdir.check_from("node/a.log").expect(EXIT_ERROR, &[&log]);
+    let appended = [
+        "a line\n".repeat(100).into_bytes(),
+        without_mark(RESUBMIT_WARNING),
+    ]
+    .concat();
+    let utf_32 = RESUBMIT_WARNING
+        .chars()
+        .flat_map(|character| u32::from(character).to_be_bytes());
+    for content in [appended, utf_32.collect(), without_mark(RESUBMIT_WARNING)] {
+        workdir.write("node/messages", content);
+        let log = format!("node/messages: {advice}");
+        workdir.check_from("node").expect(EXIT_FAULT, &[&log]);
+        workdir
+            .check_from("node/messages")
+            .expect(EXIT_ERROR, &[&log]);
+    }
     let southbound = workdir.read_database(WORKER_1, "sb");
     workdir.write("node/a_sbdb", without_mark(&southbound));
     let database = format!("node/a_sbdb: {advice}");

@@ -102,13 +102,14 @@ impl Collector {
         }
 
         // Reports have many binary files. Only one that should be text is worth a message.
-        if text::is_binary(&head) && !is_database(&head) && !is_named_like_archive(path) {
-            if is_explicit || is_named_like_database(path) {
-                return add_reason(&mut self.collected.read_errors, path, NotText);
-            }
-            if paths::is_named_like_text(path) {
-                add_reason(&mut self.collected.read_warnings, path, NotText);
-            }
+        let must_be_text =
+            is_explicit || is_named_like_database(path) || paths::listed_node(path).is_some();
+        if must_be_text
+            && text::is_binary(&head)
+            && !is_database(&head)
+            && !is_named_like_archive(path)
+        {
+            return add_reason(&mut self.collected.read_errors, path, NotText);
         }
 
         let mut content = head.as_slice().chain(content);
@@ -148,21 +149,27 @@ impl Collector {
     }
 
     fn add_flow_dump(&mut self, path: &Path, bridge: &str, content: impl Read) {
-        if let Ok(Some(is_steered)) = text::is_steered(content)
-            && self.dumps.len() < MAX_ITEMS
-        {
-            self.dumps.push(FlowDump {
+        match text::is_steered(content) {
+            Ok(Some(is_steered)) if self.dumps.len() < MAX_ITEMS => self.dumps.push(FlowDump {
                 path: path.to_owned(),
                 bridge: bridge.to_owned(),
                 is_steered,
-            });
+            }),
+            Err(error) if text::is_not_text(&error) => {
+                add_reason(&mut self.collected.read_errors, path, NotText)
+            }
+            _ => {}
         }
     }
 
     fn add_log(&mut self, path: &Path, content: impl Read, is_explicit: bool) {
         let mut hosts = BTreeMap::new();
-        if let Err(error) = text::tally_log_messages(content, &mut hosts) {
-            self.record_failure(path, &error.into(), is_explicit);
+        match text::tally_log_messages(content, &mut hosts) {
+            Err(error) if text::is_not_text(&error) => {
+                add_reason(&mut self.collected.read_errors, path, NotText)
+            }
+            Err(error) => self.record_failure(path, &error.into(), is_explicit),
+            Ok(()) => {}
         }
         let logs = hosts.into_iter().map(|(host, summary)| HostLog {
             host,

@@ -69,13 +69,6 @@ pub(super) fn is_named_like_archive(path: &Path) -> bool {
     )
 }
 
-/// Returns `true` if the name suggests a log, a flow dump or a Node object.
-pub(super) fn is_named_like_text(path: &Path) -> bool {
-    has_whole_word(path, &["log", "logs", "txt", "journalctl", "vswitchd"])
-        || dumped_bridge(path).is_some()
-        || listed_node(path).is_some()
-}
-
 /// Extracts the bridge from a sosreport file name such as
 /// `ovs-ofctl_-O_OpenFlow13_dump-flows_br-ex`.
 pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {

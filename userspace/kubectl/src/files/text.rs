@@ -7,6 +7,7 @@ use std::{
 };
 
 use memchr::memmem::Finder;
+use neighsteer_common::plain_file::text::NotText;
 use neighsteer_contract::text::Text;
 use neighsteer_openflow::flow::Flow;
 use neighsteer_ovn::steering::plan::is_steering;
@@ -37,7 +38,16 @@ pub(super) fn is_binary(head: &[u8]) -> bool {
     pieces.nth(1).is_some()
 }
 
+/// Returns `true` if a search has failed with [`NotText`].
+pub(super) fn is_not_text(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<NotText>())
+}
+
 /// Calls `on_line` with each line that contains `text`.
+///
+/// # Errors
+/// [`NotText`] if a line has `text` with NULs between its characters, as in UTF-16 without a byte
+/// order mark. Skipping that line could give an all-clear.
 fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) -> io::Result<()> {
     let mut file = BufReader::new(file);
     let finder = Finder::new(text);
@@ -49,7 +59,13 @@ fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) ->
         > 0
     {
         if finder.find(&line).is_some() {
-            on_line(&String::from_utf8_lossy(&line));
+            // Log rotation can leave NULs in front of a line.
+            on_line(String::from_utf8_lossy(&line).trim_start_matches('\0'));
+        } else if line.contains(&0) {
+            line.retain(|byte| *byte != 0);
+            if finder.find(&line).is_some() {
+                return Err(NotText.into());
+            }
         }
         line.clear();
     }
