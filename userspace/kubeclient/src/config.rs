@@ -3,11 +3,12 @@
 
 use std::fs;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kube::{
     Config,
     config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError},
 };
-use neighsteer_common::plain_file::text;
+use neighsteer_common::plain_file::text::{self, NotText};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
@@ -47,14 +48,20 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     warn_about_empty_password(&user, warn);
     prefer_token_file(&mut user, warn);
 
-    // This conversion is meant for credential plugins, but it also loads the CA for us.
-    let exec_cluster = ExecAuthCluster::try_from(&cluster)?;
     let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
-    let mut server = cluster.server.ok_or(KubeconfigError::MissingClusterUrl)?;
+    let mut server = cluster
+        .server
+        .clone()
+        .ok_or(KubeconfigError::MissingClusterUrl)?;
     if !server.contains("://") {
         server.insert_str(0, "http://");
     }
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
+    if has_tls {
+        inline_pem_files(&mut cluster, &mut user)?;
+    }
+    // This conversion is meant for credential plugins, but it also loads the CA for us.
+    let exec_cluster = ExecAuthCluster::try_from(&cluster)?;
     let ca_pem = exec_cluster.certificate_authority_data.as_deref();
     let ca_pem = ca_pem.filter(|_| has_tls);
     if is_insecure && ca_pem.is_some() {
@@ -62,7 +69,9 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
             "both insecure-skip-tls-verify and certificate-authority are set: remove one",
         ));
     }
-    let ca_certificates = ca_pem.map(decode_certificates).transpose()?;
+    let ca_certificates = ca_pem
+        .map(|pem| decode_certificates(pem, warn))
+        .transpose()?;
 
     // Like kubectl, never send credentials over plain HTTP.
     if !has_tls {
@@ -183,12 +192,63 @@ fn warn_about_empty_password(user: &AuthInfo, warn: Warn) {
     }
 }
 
-/// Decodes the certificates in a PEM file to DER. Like Go, this skips blocks that are commented out
-/// or malformed.
-fn decode_certificates(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    let pem = text::decode(pem).or(Err(Error::Setting(
+/// Replaces the CA, the client certificate and the key with data in UTF-8, which is all that kube
+/// reads.
+fn inline_pem_files(cluster: &mut Cluster, user: &mut AuthInfo) -> Result<(), Error> {
+    inline_pem(
+        &mut cluster.certificate_authority,
+        &mut cluster.certificate_authority_data,
+    )
+    .or(Err(Error::Setting(
         "the certificate authority is not valid PEM: save it as UTF-8",
     )))?;
+    inline_pem(
+        &mut user.client_certificate,
+        &mut user.client_certificate_data,
+    )
+    .or(Err(Error::Setting(
+        "the client certificate is not valid PEM: save it as UTF-8",
+    )))?;
+    let mut key = user
+        .client_key_data
+        .take()
+        .map(|key| key.expose_secret().to_owned());
+    inline_pem(&mut user.client_key, &mut key).or(Err(Error::Setting(
+        "the client key is not valid PEM: save it as UTF-8",
+    )))?;
+    user.client_key_data = key.map(SecretString::from);
+    Ok(())
+}
+
+/// Decodes a `file` or its base64 `data` into `data`. kube reports what cannot be read.
+fn inline_pem(file: &mut Option<String>, data: &mut Option<String>) -> Result<(), NotText> {
+    let bytes = match data {
+        Some(data) => STANDARD.decode(data).ok(),
+        None => file.as_ref().and_then(|file| fs::read(file).ok()),
+    };
+    if let Some(bytes) = bytes {
+        *data = Some(STANDARD.encode(&*text::decode(&bytes)?));
+        *file = None;
+    }
+    Ok(())
+}
+
+/// Decodes the certificates in a PEM file to DER. Like Go, this skips blocks that are commented out
+/// or malformed.
+fn decode_certificates(pem: &[u8], warn: Warn) -> Result<Vec<Vec<u8>>, Error> {
+    let pem = String::from_utf8_lossy(pem);
+    let is_misplaced = |line: &str| {
+        !line.starts_with('#')
+            && line
+                .find("-----BEGIN CERTIFICATE")
+                .is_some_and(|column| column > 0)
+    };
+    if pem.lines().any(is_misplaced) {
+        warn(
+            "a certificate authority is skipped because its BEGIN line has other text in front: \
+             remove that text",
+        );
+    }
     // Start anew at each block, so that one without its END marker does not swallow the next.
     let pem = format!("\n{pem}");
     let certificates: Vec<_> = pem
@@ -270,6 +330,42 @@ fn unset_secret_if_empty(field: &mut Option<SecretString>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pem_in_utf_16_or_with_a_byte_order_mark_reaches_kube_as_utf_8() {
+        let pem = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        let saved = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+        let ignore_warnings: Warn = |_| {};
+        let load = |bytes: Vec<u8>| {
+            let data = STANDARD.encode(bytes);
+            let text = format!(
+                "current-context: a\n\
+                 contexts: [{{name: a, context: {{cluster: a, user: a}}}}]\n\
+                 clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:6443', \
+                 certificate-authority-data: '{data}'}}}}]\n\
+                 users: [{{name: a, user: {{client-certificate-data: '{data}', \
+                 client-key-data: '{data}'}}}}]\n"
+            );
+            config(Kubeconfig::from_yaml(&text).unwrap(), ignore_warnings)
+        };
+        for bytes in [
+            saved.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            saved.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            saved.clone().into_bytes(),
+        ] {
+            let config = load(bytes).unwrap();
+            assert_eq!(config.root_cert.unwrap(), [[1, 2, 3]]);
+            let user = config.auth_info;
+            assert_eq!(user.client_certificate_data.unwrap(), STANDARD.encode(pem));
+            assert_eq!(
+                user.client_key_data.unwrap().expose_secret(),
+                STANDARD.encode(pem)
+            );
+        }
+        let without_mark = pem.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let error = load(without_mark).unwrap_err().to_string();
+        assert!(error.ends_with("save it as UTF-8"), "{error}");
+    }
 
     #[test]
     fn token_is_only_sent_over_tls() {
