@@ -36,13 +36,11 @@ pub(crate) struct NodeArgs {
     /// [default: external_ids:host-k8s-nodename of Open vSwitch]
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
-    /// static: every follower has a static binding for each node IP. asked: each gateway router
-    /// resolves a node by ARP or NDP when it needs it [default: asked; static if steering is
-    /// turned on by --enable-network-segmentation and --disable-udn-arp-ndp-flood without --steer]
+    /// How followers get the MACs of node IPs [default: asked; static if steering is turned on by
+    /// --enable-network-segmentation and --disable-udn-arp-ndp-flood without --steer]
     #[arg(
         long,
         value_enum,
-        hide_possible_values = true,
         value_name = "static|asked",
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]

@@ -11,10 +11,10 @@ use crate::model::rows::Rows;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
-    /// Northbound `Static_MAC_Binding` rows, which never age.
+    /// Every follower has a static binding for each node IP, which never ages.
     #[default]
     Static,
-    /// No static bindings: each gateway router resolves a node when it needs it.
+    /// Each gateway router resolves a node by ARP or NDP when it needs it.
     Asked,
 }
 
