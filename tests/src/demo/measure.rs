@@ -142,13 +142,13 @@ pub(super) fn stale_mac_outage(lab: &Lab, addresses: &Addresses) -> Result<Optio
 pub struct NewNeighbourResults {
     /// ovs-vswitchd CPU time per 1,000 frames.
     pub cpu_seconds_per_1000: f64,
-    /// How many of the [`FRAMES`] neighbours were learnt by at least one router.
+    /// How many of the `FRAMES` neighbours were learnt by at least one router.
     pub known: usize,
     /// The largest number of routers that have a binding for the same neighbour.
     pub routers: usize,
 }
 
-/// Sends a unicast ARP reply from each of [`FRAMES`] new neighbours, and waits until OVN is idle.
+/// Sends a unicast ARP reply from each of `FRAMES` new neighbours, and waits until OVN is idle.
 ///
 /// Some neighbours may not be learnt, because ovn-controller drops bindings when its write queue is
 /// full.

@@ -39,7 +39,7 @@ enum Phase {
 ///
 /// # Errors
 /// If the lab or agent fails to start or respond. Poor results are not an error; use
-/// [`Report::unmet_expectations`] to check them.
+/// `Report::unmet_expectations` to check them.
 pub fn run(
     udns: u16,
     version: OvnVersion,

@@ -59,7 +59,7 @@ impl Lab {
         .collect()
     }
 
-    /// Returns [`Lab::environment`], plus the variables that point `neighsteer` at this lab and put
+    /// Returns `Lab::environment`, plus the variables that point `neighsteer` at this lab and put
     /// it in `PATH`.
     #[must_use]
     pub fn shell_environment(&self) -> Vec<(&'static str, String)> {

@@ -172,7 +172,7 @@ pub fn set_time_limit(end: Option<Instant>) {
     *TIME_LIMIT.lock().unwrap_or_else(PoisonError::into_inner) = end;
 }
 
-/// Fails if [`interrupt`] was called or the deadline set by [`set_time_limit`] has passed.
+/// Fails if `interrupt` was called or the deadline set by [`set_time_limit`] has passed.
 pub(crate) fn check_interrupted() -> Result<()> {
     if INTERRUPTED.load(Ordering::Relaxed) {
         return Err(LabError::Interrupted);
@@ -190,7 +190,7 @@ pub(crate) fn check_interrupted() -> Result<()> {
 /// timeout error includes that state.
 ///
 /// # Errors
-/// Returns [`LabError::Deadline`] on timeout, or [`LabError::Interrupted`] after [`interrupt`].
+/// Returns [`LabError::Deadline`] on timeout, or [`LabError::Interrupted`] after `interrupt`.
 pub fn wait_until<T, E: Display>(
     timeout: Duration,
     what: impl Display,

@@ -4,7 +4,7 @@
 //! render a run as text.
 //!
 //! A [`Figure`] is one data point: the result for one *variant* (a setup being compared) at one x
-//! value. Despite its name, its `scenario` field holds the name of a [`Chart`].
+//! value. Despite its name, its `scenario` field holds the name of a `Chart`.
 
 mod chart;
 mod figure;

@@ -1,8 +1,8 @@
-//! Differential testing with twin labs. The same sequence of network events (a [`History`]) is
+//! Differential testing with twin labs. The same sequence of network events (a `History`) is
 //! played on one lab without the agent and one with it.
 //!
 //! The agent must not cost pods or the node's own host any connectivity, add noticeable delay, or
-//! make the node send more ARP requests or NS. [`generate()`], [`judge()`] and [`shrink()`] are
+//! make the node send more ARP requests or NS. `generate()`, [`judge()`] and `shrink()` are
 //! pure, while [`Node`] plays a history on real OVN.
 
 mod agent;

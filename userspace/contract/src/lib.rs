@@ -6,8 +6,9 @@
 //! omitting it could make a broken node look healthy.
 //!
 //! The default type parameters suit the plugin, which collects responses from many nodes and prints
-//! them to a terminal: [`Text`] escapes control characters, [`TruncatedList`] truncates a list,
-//! and [`Count`] keeps only its length. The agent uses plain strings and full lists instead.
+//! them to a terminal: [`text::Text`] escapes control characters, [`lists::TruncatedList`]
+//! truncates a list, and [`lists::Count`] keeps only its length. The agent uses plain strings and
+//! full lists instead.
 //!
 //! This crate is internal to `neighsteer` and `kubectl neighsteer`. The JSON format is a public
 //! interface, but the Rust types are not.

@@ -57,7 +57,7 @@ impl Pipeline {
         self.request(Request::PipelineEvents(table, fields)).await
     }
 
-    /// Subscribes to packet-ins sent by [`PipelineAction::PacketIn`].
+    /// Subscribes to packet-ins sent by `PipelineAction::PacketIn`.
     pub async fn watch_packet_ins(&mut self) -> Result<(), SwitchError> {
         self.session.send(Request::ControllerId(CONTROLLER_ID))?;
         self.session.send(Request::ChooseEvents(Events::Frames))?;

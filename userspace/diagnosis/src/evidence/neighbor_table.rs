@@ -210,9 +210,9 @@ impl NeighborTable {
         self.neighbours.get(&key)
     }
 
-    /// Like [`recent_senders`](Self::recent_senders), but limited to frames that the bridge learns
-    /// from. For NDP that means announcements only, because OVN-Kubernetes forwards unicast NDP
-    /// without using `NORMAL`.
+    /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
+    /// excluding proxied claims. Only frames that the bridge learns from count. For NDP that means
+    /// announcements, because OVN-Kubernetes forwards unicast NDP without using `NORMAL`.
     pub(crate) fn learnable_macs(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let received = self
             .neighbours

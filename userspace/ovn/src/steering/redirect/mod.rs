@@ -4,9 +4,9 @@
 //! ovn-controller can take up to a second to apply the rows for 500 routers, whereas installing a
 //! few flows takes milliseconds.
 //!
-//! * [`Announcement`] is a frame that OVN learns from.
+//! * `Announcement` is a frame that OVN learns from.
 //! * [`Redirects`] tracks which addresses on a bridge are redirected and for how long.
-//! * [`Routing`] tracks the other next hops that routers use for off-link traffic.
+//! * `Routing` tracks the other next hops that routers use for off-link traffic.
 //! * [`flows()`] builds the flows for a set of redirects.
 
 mod lifecycle;
