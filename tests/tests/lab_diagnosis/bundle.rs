@@ -198,7 +198,7 @@ fn generate_traffic(rig: &Rig) {
 fn unprivileged_offline_replay_matches_live_output() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let laptop = Laptop::new();
-    let secret = format!("external_ids:k8s-api-token={SECRET}");
+    let secret = format!("external_ids:snmp-community={SECRET}");
     rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
     generate_traffic(&rig);
@@ -215,7 +215,7 @@ fn unprivileged_offline_replay_matches_live_output() {
 
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(!text(&laptop.extract("*")).contains(SECRET));
-    assert!(text(&laptop.extract("*/open-vswitch.jsonl")).contains("k8s-api-token"));
+    assert!(text(&laptop.extract("*/open-vswitch.jsonl")).contains("system-id"));
     let manifest: Value = serde_json::from_slice(&laptop.extract("*/manifest.json")).unwrap();
     for program in ["neighsteer", "agent", "ovs-vswitchd", "ovn-northd", "linux"] {
         assert!(manifest["versions"][program].is_string(), "{manifest}");

@@ -8,8 +8,8 @@
 
 mod archive;
 mod decode;
+mod known_keys;
 pub(crate) mod parts;
-mod redact;
 #[cfg(test)]
 mod tests;
 

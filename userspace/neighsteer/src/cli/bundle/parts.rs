@@ -19,7 +19,7 @@ use neighsteer_ovsdb::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::redact::without_secrets;
+use super::known_keys::without_unread_keys;
 use crate::agent::{api::socket::Command, mode::NodeMode};
 
 pub(super) const AGENT_DIRECTORY: &str = "agent/";
@@ -161,7 +161,7 @@ pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
         .collect()
 }
 
-/// Encodes rows as JSON Lines, redacting any secrets.
+/// Encodes rows as JSON Lines, without the keys of maps that neighsteer does not read.
 pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for change in changes {
@@ -169,7 +169,7 @@ pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
             .new
             .iter()
             .flat_map(Row::iter)
-            .map(|(name, value)| (name.into(), without_secrets(value)));
+            .map(|(name, value)| (name.into(), without_unread_keys(name, value)));
         let row = RecordedRow {
             table: Arc::clone(&change.table),
             uuid: change.uuid,

@@ -1,8 +1,9 @@
-//! Tests bundle round trips, secret redaction and the handling of corrupt or unusual archives.
+//! Tests bundle round trips, the keys that are left out and the handling of corrupt or unusual archives.
 
 use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, write::GzEncoder};
+use neighsteer_ovn::{fixtures::Recorded, model::gateway::Northbound};
 use neighsteer_ovsdb::{
     cache::Change,
     value::{Datum, Uuid},
@@ -155,19 +156,16 @@ fn oversized_part_is_omitted() {
 }
 
 #[test]
-fn rows_round_trip_with_secrets_redacted() {
-    let pem = "-----BEGIN EC PRIVATE KEY-----";
-    let external_ids = |replacement: Option<&'static str>| {
-        let secrets = [
-            ("psk", "a"),
-            ("k8s-api-Token", "b"),
-            ("api_key", "c"),
-            ("x", pem),
-        ];
-        let secrets = secrets.map(|(key, value)| (key, replacement.unwrap_or(value)));
-        // A tunnel key is not a secret, despite its name.
-        Datum::map(secrets.into_iter().chain([("requested-tnl-key", "7")]))
-    };
+fn rows_round_trip_without_keys_of_other_programs() {
+    let read = [("ovn-localnet-port", "a"), ("ovn-bridge-mappings-1", "b:c")];
+    let foreign = [
+        ("k8s-api-token", "secret"),
+        ("snmp-community", "secret"),
+        ("exporter-dsn", "admin:secret@db.example/x"),
+        ("args", "--password=secret"),
+        // neighsteer reads this key only in `options`.
+        ("peer", "secret"),
+    ];
     let change = |external_ids| {
         let columns = [
             ("external_ids".into(), external_ids),
@@ -182,10 +180,28 @@ fn rows_round_trip_with_secrets_redacted() {
             new: Some(std::collections::BTreeMap::from(columns).into()),
         }
     };
-    let text = parts::encode_rows(&[change(external_ids(None))]).unwrap();
+    let text = parts::encode_rows(&[change(Datum::map(read.into_iter().chain(foreign)))]).unwrap();
     let mut unpacked = Vec::new();
     parts::decode_rows(str::from_utf8(&text).unwrap(), |row| unpacked.push(row.new)).unwrap();
-    assert_eq!(unpacked, [change(external_ids(Some("(redacted)"))).new]);
+    assert_eq!(unpacked, [change(Datum::map(read)).new]);
+}
+
+#[test]
+fn rows_of_real_nodes_give_the_same_routes_after_a_round_trip() {
+    for node in [Recorded::EGRESS_IP, Recorded::VLAN] {
+        let rows = node.routing_rows().unwrap();
+        let text = parts::encode_rows(&rows).unwrap();
+        let mut unpacked = Vec::new();
+        parts::decode_rows(str::from_utf8(&text).unwrap(), |row| unpacked.push(row)).unwrap();
+        let [before, after] = [rows, unpacked].map(|rows| {
+            let mut northbound = Northbound::default();
+            for row in rows {
+                northbound.insert(&row.table, row.uuid, &row.new.unwrap());
+            }
+            format!("{northbound:?}")
+        });
+        assert_eq!(before, after);
+    }
 }
 
 #[test]
