@@ -28,7 +28,6 @@ spec:
         neighsteer/settings: |
           heal = true
           http = "127.0.0.1:9477"
-          metrics = "0.0.0.0:9478"
           mode = "full"
           node-bindings = "asked"
           nodes = "kubernetes"

@@ -26,7 +26,6 @@ spec:
           datapath = "none"
           enable-network-segmentation = true
           http = "127.0.0.1:9477"
-          metrics = "0.0.0.0:9478"
           mode = "full"
     spec:
       serviceAccountName: neighsteer

@@ -26,7 +26,6 @@ spec:
         # Each pod has its own settings: new ones come with a new pod, and `kubectl rollout undo` brings the old ones.
         neighsteer/settings: |
           http = "127.0.0.1:9477"
-          metrics = "0.0.0.0:9478"
           mode = "full"
           node-bindings = "asked"
           nodes = "kubernetes"

@@ -101,6 +101,8 @@ global:
     remove: false
 
 monitoring:
+  # Opens metricsPort to the network. So does each switch below, and metricsFrom.
+  enableMetrics: false
   # Needs the custom resources of the Prometheus operator.
   enableServiceMonitor: false
   enablePrometheusRule: false

@@ -25,6 +25,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.null_keys_fall_back_to_defaults()?;
     chart.null_removes_the_limits()?;
     chart.default_request_is_clamped_to_limit()?;
+    chart.metrics_port_is_open_only_on_request()?;
     chart.ipv6_brackets_are_optional()?;
     chart.steer_and_heal_toggle_settings()?;
     chart.upgrades_surge_by_default()?;
@@ -252,9 +253,37 @@ impl Chart<'_> {
         Ok(())
     }
 
+    fn metrics_port_is_open_only_on_request(&self) -> anyhow::Result<()> {
+        let shared = |values| json!({ "global": { "neighsteer": values } });
+        let monitoring = |key: &str, value| json!({ "monitoring": { key: value } });
+        for (values, is_open) in [
+            (json!({}), false),
+            // `--reuse-values` brings this default of 0.8.0.
+            (shared(json!({ "metricsAddress": "0.0.0.0" })), false),
+            (monitoring("enableMetrics", "false"), false),
+            (monitoring("enableMetrics", "true"), true),
+            (monitoring("enableServiceMonitor", "true"), true),
+            (monitoring("enablePrometheusRule", "true"), true),
+            (monitoring("enableDashboard", "true"), true),
+            (shared(json!({ "metricsFrom": ["10.0.0.7/32"] })), true),
+        ] {
+            let manifest = self
+                .helm
+                .render(self.path, &[Values::Json(values.clone())])?;
+            ensure!(
+                manifest.contains(r#"metrics = "0.0.0.0:9478""#) == is_open,
+                "with {values}, the metrics port should be open: {is_open}"
+            );
+        }
+        Ok(())
+    }
+
     fn ipv6_brackets_are_optional(&self) -> anyhow::Result<()> {
         for address in ["::", "[::]"] {
-            let values = json!({ "global": { "neighsteer": { "metricsAddress": address } } });
+            let values = json!({
+                "global": { "neighsteer": { "metricsAddress": address } },
+                "monitoring": { "enableMetrics": true },
+            });
             let manifest = self.helm.render(self.path, &[Values::Json(values)])?;
             ensure!(
                 manifest.contains(r#"metrics = "[::]:9478""#),

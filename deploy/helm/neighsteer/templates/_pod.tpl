@@ -40,8 +40,13 @@
 {{- /* The agent's configuration file. */}}
 {{- define "neighsteer.settings" }}
 {{- $shared := .top.global.neighsteer }}
+{{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) }}
+{{- /* The pod is on the host's network, so the metrics port is open only for a user who asks for metrics. */}}
+{{- $monitoring := .top.monitoring }}
+{{- if or $monitoring.enableMetrics $monitoring.enableServiceMonitor $monitoring.enablePrometheusRule $monitoring.enableDashboard $shared.metricsFrom }}
 {{- $address := regexReplaceAll "^[^\\[]*:.*$" $shared.metricsAddress "[${0}]" }}
-{{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) "metrics" (printf "%s:%v" $address $shared.metricsPort) }}
+{{- $_ := set $ports "metrics" (printf "%s:%v" $address $shared.metricsPort) }}
+{{- end }}
 {{- with $shared.metricsFrom }}
 {{- $_ := set $ports "metrics-from" . }}
 {{- end }}

@@ -26,7 +26,7 @@
 {{- define "neighsteer.readSwitches" }}
 {{- $paths := list "steer" "heal" "enabled" "rbac.create" "serviceAccount.create" "serviceAccount.automount" "priorityClass.create" "dpuCluster.enabled" "global.neighsteer.remove" "networkPolicy.enabled" "tags.neighsteer" }}
 {{- $paths = concat $paths (list "securityContext.privileged" "securityContext.allowPrivilegeEscalation" "securityContext.runAsNonRoot" "securityContext.readOnlyRootFilesystem" "podSecurityContext.runAsNonRoot") }}
-{{- $paths = concat $paths (list "monitoring.enableServiceMonitor" "monitoring.enablePrometheusRule" "monitoring.enableDashboard") }}
+{{- $paths = concat $paths (list "monitoring.enableMetrics" "monitoring.enableServiceMonitor" "monitoring.enablePrometheusRule" "monitoring.enableDashboard") }}
 {{- range $alias, $_ := .Subcharts }}
 {{- $paths = append $paths (print "tags." $alias) }}
 {{- end }}
