@@ -383,7 +383,8 @@ fn commands_and_routes_keep_released_output() {
     for line in ["pause", "resume"] {
         steps.check_command("with an agent", line);
     }
-    agent.terminate(TIMEOUT).unwrap();
+    // A clean stop would leave no flows for `cleanup` to list.
+    agent.kill().unwrap();
     for line in ["cleanup", "attach $UPLINK", "detach $UPLINK"] {
         steps.check_command("after the agent", line);
     }

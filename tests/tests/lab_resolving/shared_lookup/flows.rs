@@ -7,7 +7,7 @@
 use std::{fs, os::unix::net::UnixListener};
 
 use neighsteer_tests::{
-    lab::{BRIDGE, Daemon, Lab, Network},
+    lab::{BRIDGE, Daemon, Lab, Network, wait_until},
     tools::run_checked,
 };
 
@@ -54,16 +54,35 @@ fn lookup_flows_require_steering_in_default_mode() {
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     observer.terminate(TIMEOUT).unwrap();
 
-    // Either flag makes the agent delete the flows that the previous agent left behind.
-    for (host_number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
-        start_lookup_agent(&rig, &[]).terminate(TIMEOUT).unwrap();
-        let remaining = lookup_flows(&rig);
-        assert!(!remaining.is_empty(), "the flows must survive a restart");
+    // A clean stop leaves nothing.
+    start_lookup_agent(&rig, &[]).terminate(TIMEOUT).unwrap();
+    assert_eq!(lookup_flows(&rig), Vec::<String>::new());
+    assert_eq!(lookup_meter_count(&rig), 0);
+
+    // `cleanup` and an observer delete the flows that a crash has left behind.
+    let crash = || {
+        start_lookup_agent(&rig, &[]).kill().unwrap();
         assert!(
-            !remaining.iter().any(|flow| flow.contains("controller(")),
-            "{remaining:#?}"
+            !lookup_flows(&rig).is_empty(),
+            "the flows must survive a crash"
         );
-        assert_eq!(lookup_meter_count(&rig), 0);
+    };
+    crash();
+    run_checked(&mut rig.command(&["cleanup"]));
+    assert_eq!(lookup_flows(&rig), Vec::<String>::new());
+    crash();
+    let mut observer = rig.agent(&[]);
+    wait_until(
+        TIMEOUT / 2,
+        "an observer to delete the lookup flows",
+        || lookup_flows(&rig).pop().map_or(Ok(()), Err),
+    )
+    .unwrap();
+    observer.terminate(TIMEOUT).unwrap();
+
+    // So does an agent with either flag.
+    for (host_number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
+        crash();
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
         rig.wait_for_lookup(BRIDGE, "off");
         eventually(

@@ -147,12 +147,11 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
             Shutdown::RestartAsObserver => {
                 assert!(agent.terminate(TIMEOUT).unwrap().success());
                 agent = rig.agent(&[]);
-                // The observer must delete the flows before they expire.
-                TIMEOUT / 2
+                Duration::ZERO
             }
             Shutdown::Stop => {
                 assert!(agent.terminate(TIMEOUT).unwrap().success());
-                2 * TIMEOUT
+                Duration::ZERO
             }
             Shutdown::Kill => {
                 agent.kill().unwrap();
@@ -176,7 +175,7 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
 fn stream_survives_controller_restart_and_agent_shutdown() {
     use Shutdown::{Cleanup, Kill, Pause, RestartAsObserver, Stop};
     let newest = || Lab::builder().version(OvnVersion::newest());
-    // Run the labs in parallel since they are mostly idle. Two of them have to wait for the flows
+    // Run the labs in parallel since they are mostly idle. One of them has to wait for the flows
     // to expire.
     let labs: [(_, &[Shutdown]); 4] = [
         (Lab::builder(), &[Stop]),
@@ -186,8 +185,7 @@ fn stream_survives_controller_restart_and_agent_shutdown() {
     ];
     in_parallel(labs, |(builder, methods)| {
         let mut rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
-        let waits_for_expiry = matches!(methods, [Stop | Kill]);
-        if !waits_for_expiry {
+        if !matches!(methods, [Stop | Kill]) {
             assert_controller_restart_adds_no_loss(&mut rig);
         }
         for method in methods {

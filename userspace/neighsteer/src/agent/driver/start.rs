@@ -41,7 +41,7 @@ use crate::agent::{
     host_ports::{self, HostPortWatch},
     mode::NodeMode,
     model::Model,
-    monitor::NeighbourMonitor,
+    monitor::{NeighbourMonitor, switch::integration_bridge},
     process::{systemd, task_thread::TaskThread},
     state::StateFile,
     steering::{
@@ -51,7 +51,7 @@ use crate::agent::{
 };
 
 /// How long startup may continue after SIGTERM. The Helm chart allows a 10 s grace period, and
-/// shutdown needs up to 5 s of that.
+/// shutdown needs up to 7 s of that.
 const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The result of the slow part of startup, which a signal can interrupt.
@@ -129,8 +129,8 @@ fn initial_statuses(databases: &Databases) -> BTreeMap<&'static str, DatabaseSta
 
 /// Runs the agent until `shutdown` completes.
 ///
-/// Database rows and eBPF pins are left in place on exit. Port flags and flows on the external
-/// bridges are removed unless `has_successor` returns `true` at that point.
+/// Database rows and eBPF pins are left in place on exit. Port flags, flows on the external
+/// bridges and the shared lookup are removed unless `has_successor` returns `true` at that point.
 ///
 /// # Errors
 /// If the agent fails to start or a background task exits.
@@ -201,10 +201,12 @@ pub(crate) async fn run(
         // At this point the steering thread has exited, but we still hold the node lock.
         let desired = Arc::clone(&driver.desired.borrow());
         let switch = driver.config.switch();
-        tokio::join!(
-            release_bridges(&desired, &switch, &driver.state),
-            driver.lookup.continue_without_mirror()
-        );
+        release_bridges(&desired, &switch, &driver.state).await;
+        // The followers can resolve neighbours again, so they no longer need the lookup.
+        if driver.config.gates.steering() {
+            let bridge = integration_bridge(driver.model.rows());
+            driver.lookup.remove(&switch, &bridge).await;
+        }
     }
     Ok(())
 }

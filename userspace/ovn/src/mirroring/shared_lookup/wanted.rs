@@ -49,17 +49,6 @@ impl Group {
             *mac = None;
         }
     }
-
-    /// Returns whether the group's flows depend on a mirror, because they send packet-ins or
-    /// override a MAC.
-    #[must_use]
-    pub fn needs_mirror(&self) -> bool {
-        self.exceptions.values().any(Option::is_some)
-            || self
-                .followers
-                .keys()
-                .any(|port| !self.followers_without_packet_ins.contains(port))
-    }
 }
 
 /// Builds a group for each bridge, skipping routers that do not have a `Port_Binding` row yet.

@@ -14,7 +14,8 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 use self::task::Task;
 use crate::agent::{clock::Clock, tasks::propagate_panic};
 
-const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Releasing the bridges comes first and can take 5 s. The Helm chart's grace period is 10 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The integration bridge and the groups to serve. `None` until the agent has determined which
 /// bridges to steer.
@@ -29,12 +30,10 @@ pub(crate) struct Report {
     pub(crate) inactive_status: Status,
     /// `(follower external port, neighbour)` pairs that need a row.
     pub(crate) needed_rows: Vec<(Arc<str>, IpAddr)>,
-    /// Whether the installed flows send packet-ins or override the source's MAC for followers.
-    needs_mirror: bool,
 }
 
 /// Handle to the lookup task. Dropping it leaves the flows in place until their lease expires, so
-/// restarting the agent causes no interruption.
+/// a handover causes no interruption.
 #[derive(Debug)]
 pub(crate) struct SharedLookup {
     desired: watch::Sender<DesiredLookup>,
@@ -81,15 +80,15 @@ impl SharedLookup {
         });
     }
 
-    /// Removes everything that depends on a running agent: packet-ins, their meters, and the
-    /// flows that override the source's MAC.
-    pub(crate) async fn continue_without_mirror(&mut self) {
-        self.update_groups(|_, group| group.continue_without_mirror());
-        let completion = self.report.wait_for(|report| !report.needs_mirror);
-        if timeout(STOP_TIMEOUT, completion).await.is_err() {
+    /// Stops the task, and deletes the flows and meters. Without an agent, nothing would repair a
+    /// stale row of the source, and the lookup would give its MAC to every follower without a row.
+    pub(crate) async fn remove(&mut self, switch: &Switch, integration_bridge: &str) {
+        self.task.shutdown().await;
+        let removal = task::uninstall(switch, integration_bridge);
+        if timeout(STOP_TIMEOUT, removal).await.is_err() {
             tracing::warn!(
-                "ovs-vswitchd did not respond in time; the shared lookup will keep old MACs until \
-                 its lease expires"
+                "ovs-vswitchd did not respond in time; the shared lookup will stay until its lease \
+                 expires"
             );
         }
     }

@@ -14,8 +14,7 @@ use neighsteer_openflow::{
     unixctl::{UnixCtl, UnixCtlError},
 };
 use neighsteer_ovn::mirroring::shared_lookup::{
-    Group, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, State, Status, idle_timeout,
-    meters,
+    Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, State, Status, idle_timeout, meters,
 };
 use tokio::{
     sync::watch,
@@ -87,14 +86,14 @@ impl Task {
                         self.report_failure(&error);
                         // A slow ovs-vswitchd does not mean that the flows are wrong.
                         if !matches!(error, Error::Switch(SwitchError::Timeout { .. })) {
-                            self.uninstall(&bridge).await;
+                            uninstall(&self.switch, &bridge).await;
                         }
                         let delay = backoff(&error).wait(self.failures, fastrand::f64());
                         sleep(delay).await;
                     }
                     continue;
                 }
-                Some((bridge, _)) => self.uninstall(&bridge).await,
+                Some((bridge, _)) => uninstall(&self.switch, &bridge).await,
                 None => {}
             }
             self.report.send_replace(Report::default());
@@ -123,15 +122,6 @@ impl Task {
             inactive_status,
             ..Report::default()
         });
-    }
-
-    /// Deletes the lookup's flows and meters, if there are any.
-    async fn uninstall(&self, bridge: &str) {
-        if let Ok(installed) = FlowsAndMeters::installed(&self.switch, bridge).await
-            && let Err(error) = installed.delete(&self.switch, bridge).await
-        {
-            tracing::warn!(error = %format_error_chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
-        }
     }
 
     /// Keeps the flows installed until there are no groups left to serve on this integration
@@ -186,7 +176,7 @@ impl Task {
             }
             if is_outdated {
                 is_outdated = false;
-                self.report_flows(&connection.lookup, &groups);
+                self.report_flows(&connection.lookup);
                 if let Some(wait) = rate.delay(Instant::now()) {
                     sleep(wait).await;
                 }
@@ -226,15 +216,12 @@ impl Task {
         }
     }
 
-    fn report_flows(&self, lookup: &Lookup, groups: &Groups) {
+    fn report_flows(&self, lookup: &Lookup) {
         let active: BTreeSet<_> = lookup.bridges().cloned().collect();
-        let needs_mirror = groups.values().any(Group::needs_mirror);
         self.report.send_if_modified(|report| {
-            let has_changed =
-                report.active_bridges != active || report.needs_mirror != needs_mirror;
+            let has_changed = report.active_bridges != active;
             report.active_bridges = active;
             report.inactive_status = Status::default();
-            report.needs_mirror = needs_mirror;
             has_changed
         });
     }
@@ -284,6 +271,15 @@ impl Connection<'_> {
         self.meters = meters;
         self.has_written = true;
         Ok(())
+    }
+}
+
+/// Deletes the lookup's flows and meters, if there are any.
+pub(super) async fn uninstall(switch: &Switch, bridge: &str) {
+    if let Ok(installed) = FlowsAndMeters::installed(switch, bridge).await
+        && let Err(error) = installed.delete(switch, bridge).await
+    {
+        tracing::warn!(error = %format_error_chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
     }
 }
 
