@@ -45,6 +45,9 @@ pub const STEER: [&str; 2] = [
     "--disable-udn-arp-ndp-flood",
 ];
 
+/// The flag that gives followers static bindings for the other nodes.
+pub const STATIC_BINDINGS: &str = "--node-bindings=static";
+
 /// The cookie on the agent's flows.
 pub const COOKIE: &str = "0x6e65696768737472";
 

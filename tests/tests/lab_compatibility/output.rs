@@ -18,6 +18,7 @@ use neighsteer_tests::{
     frames,
     lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, wait_until},
     monitoring::http_get,
+    rig::STATIC_BINDINGS,
 };
 use serde_json::Value;
 
@@ -272,7 +273,7 @@ fn commands_and_routes_keep_released_output() {
 
     let mut steps = Steps::new(&rig);
     let dry_run = format!(
-        "agent --dry-run {} --nodes $LAB/{nodes_dir}",
+        "agent --dry-run {} --nodes $LAB/{nodes_dir} {STATIC_BINDINGS}",
         STEER.join(" ")
     );
     let classify = format!("classify --bridge-mac {BRIDGE_MAC} $LAB/frame.hex");
@@ -292,7 +293,11 @@ fn commands_and_routes_keep_released_output() {
     }
 
     let nodes = manifests.directory().to_str().unwrap();
-    let flags = [&STEER[..], &["--nodes", nodes, "--http", HTTP]].concat();
+    let flags = [
+        &STEER[..],
+        &["--nodes", nodes, STATIC_BINDINGS, "--http", HTTP],
+    ]
+    .concat();
     let mut agent = rig.agent(&flags);
     let all_networks = [0, 1, 2];
     rig.wait_for_bindings_on_networks("172.18.7.7".parse().unwrap(), &all_networks);

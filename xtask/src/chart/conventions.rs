@@ -297,7 +297,6 @@ impl Chart<'_> {
         let render = |values: &[Values]| self.helm.render(self.path, values);
         let file = |name| Values::File(self.path.join(name));
         let steer = |is_on: bool| Values::Json(json!({ "steer": is_on }));
-        // With the gates, the agent's default for `node-bindings` differs, so the chart sets it.
         let gates = "disable-udn-arp-ndp-flood = true\nenable-network-segmentation = true";
         for (values, expected) in [
             (steer(true), "steer = true"),

@@ -227,6 +227,7 @@ fn start_agent(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
     }
     if case.steering_gate {
         flags.extend(STEER);
+        flags.push(neighsteer_tests::rig::STATIC_BINDINGS);
     }
     let agent = rig.agent(&flags);
     rig.wait_until_status("the expected mode and gate", |status| {

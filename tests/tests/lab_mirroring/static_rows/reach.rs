@@ -132,7 +132,12 @@ fn agent_works_and_keeps_rows_without_node_data() {
     let kubeconfig = nodes.rig.lab.directory().join("kubeconfig");
     std::fs::write(&kubeconfig, KUBECONFIG).unwrap();
     let kubeconfig = kubeconfig.to_str().unwrap();
-    let flags = ["--nodes", "kubernetes", "--kubeconfig", kubeconfig];
+    let flags = [
+        "--nodes=kubernetes",
+        "--kubeconfig",
+        kubeconfig,
+        crate::rig::STATIC_BINDINGS,
+    ];
 
     let _agent = nodes.rig.agent(&[&crate::rig::STEER[..], &flags].concat());
     let host = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));

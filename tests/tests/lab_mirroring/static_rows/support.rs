@@ -7,7 +7,7 @@ use neighsteer_common::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, BRIDGE, Manifests, PeerNode, StaticBinding};
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, STEER, eventually};
+use crate::rig::{Rig, STATIC_BINDINGS, STEER, eventually};
 
 /// Flags that set the row limit to zero, which disables static bindings on OVN older than 25.03.
 pub const ZERO_ROW_LIMIT: [&str; 2] = ["--node-static-rows", "0"];
@@ -61,11 +61,16 @@ impl Nodes {
         }
     }
 
-    /// Returns the agent flags for steering, mirroring and reading the manifests, followed by
+    /// Returns the agent flags for steering, mirroring and the manifests' static bindings, followed by
     /// `extra_flags`.
     pub fn flags<'a>(&'a self, extra_flags: &[&'a str]) -> Vec<&'a str> {
         let nodes = self.manifests.directory().to_str().unwrap();
-        [&STEER, &["--nodes", nodes][..], extra_flags].concat()
+        [
+            &STEER,
+            &["--nodes", nodes, STATIC_BINDINGS][..],
+            extra_flags,
+        ]
+        .concat()
     }
 
     pub fn agent(&self, extra_flags: &[&str]) -> AgentProcess {

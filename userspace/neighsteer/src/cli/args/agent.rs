@@ -270,7 +270,7 @@ impl AgentSettings {
     }
 
     pub(crate) fn node_config(&self) -> NodeConfig {
-        self.nodes.config(self.gates.node_bindings)
+        self.nodes.config()
     }
 
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn node_bindings_default_matches_chart_unless_gates_are_used() {
+    fn static_bindings_are_written_only_on_request() {
         use neighsteer_ovn::mirroring::statics::Strategy::{Asked, Static};
         let values = include_str!("../../../../../deploy/helm/neighsteer/values.yaml");
         // `Asked` means that routers resolve node IPs on demand.
@@ -395,7 +395,7 @@ mod tests {
             ("--steer --node-bindings static", Static),
             (
                 "--enable-network-segmentation --disable-udn-arp-ndp-flood",
-                Static,
+                Asked,
             ),
         ] {
             let args = Agent::parse_from(format!("agent --nodes /nodes {flags}").split(' '));

@@ -2,10 +2,7 @@
 //! conflicts between them.
 
 use clap::{Arg, ArgMatches, Command, builder::Resettable};
-use neighsteer_ovn::{
-    mirroring::statics::Strategy,
-    steering::plan::{GateError, Gates},
-};
+use neighsteer_ovn::steering::plan::{GateError, Gates};
 
 use super::values::Switch as _;
 
@@ -19,8 +16,6 @@ pub(super) const STEERING_GATE: &str = "disable_udn_arp_ndp_flood";
 pub(crate) struct GateArgs {
     segmentation: bool,
     steering: bool,
-    /// The default for `--node-bindings`.
-    pub(crate) node_bindings: Strategy,
 }
 
 impl GateArgs {
@@ -51,24 +46,12 @@ pub(crate) fn steers(matches: &ArgMatches) -> bool {
         .unwrap_or_else(|| matches.get_flag(STEERING_GATE))
 }
 
-/// Returns the default for `--node-bindings`. This is normally `asked`, but is `static` when
-/// `--disable-udn-arp-ndp-flood` is used without `--steer`, so that upgrades keep their existing
-/// static bindings.
-pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
-    if matches.contains_id(STEER_FLAG) || !matches.get_flag(STEERING_GATE) {
-        Strategy::Asked
-    } else {
-        Strategy::Static
-    }
-}
-
 impl clap::FromArgMatches for GateArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let gate = |id| value_implied_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
         Ok(Self {
             segmentation: gate(SEGMENTATION_GATE),
             steering: gate(STEERING_GATE),
-            node_bindings: default_node_bindings(matches),
         })
     }
 

@@ -36,15 +36,15 @@ pub(crate) struct NodeArgs {
     /// [default: external_ids:host-k8s-nodename of Open vSwitch]
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
-    /// How followers get the MACs of node IPs [default: asked; static if steering is turned on by
-    /// --enable-network-segmentation and --disable-udn-arp-ndp-flood without --steer]
+    /// How followers get the MACs of node IPs
     #[arg(
         long,
         value_enum,
+        default_value_t = Strategy::Asked,
         value_name = "static|asked",
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]
-    node_bindings: Option<Strategy>,
+    node_bindings: Strategy,
     /// The maximum number of static bindings on OVN before 25.03. If more are needed, none are
     /// written, as with --node-bindings asked
     // On those versions, a northd iteration takes 4 s with 10,000 rows and 100 s with 50,000.
@@ -79,7 +79,7 @@ pub(crate) struct NodeArgs {
 }
 
 impl NodeArgs {
-    pub(super) fn config(&self, default_bindings: Strategy) -> NodeConfig {
+    pub(super) fn config(&self) -> NodeConfig {
         let source = self.nodes.clone().map(|source| match source.to_str() {
             Some("kubernetes") => SourceConfig::Kubernetes {
                 kubeconfig: self.kubeconfig.clone(),
@@ -92,7 +92,7 @@ impl NodeArgs {
         NodeConfig {
             source,
             name: self.node_name.clone().filter(|name| !name.is_empty()),
-            bindings: self.node_bindings.unwrap_or(default_bindings),
+            bindings: self.node_bindings,
             static_rows: self.node_static_rows,
             settings: Settings {
                 masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),

@@ -117,12 +117,8 @@ fn resolve_setting(
     let normalised = parsed_value::<bool>(show_matches, id)
         .or_else(|| parsed_value::<u64>(show_matches, id))
         .or_else(|| parsed_value::<Strategy>(show_matches, id));
-    // These defaults depend on other settings, so clap does not know them.
-    let implied_default = || match id {
-        "node_bindings" => Some(gates::default_node_bindings(show_matches).to_string()),
-        "heal" => Some(gates::steers(show_matches).to_string()),
-        _ => None,
-    };
+    // This default depends on other settings, so clap does not know it.
+    let implied_default = || (id == "heal").then(|| gates::steers(show_matches).to_string());
     let value = normalised.or(values).or_else(implied_default);
     let from = match show_matches.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),
