@@ -3,7 +3,7 @@ export CI=true
 # Incremental compilation only helps a later build, and CI has none.
 export CARGO_INCREMENTAL=0
 # The length of healing's short histories. Two steps take minutes, so the default is one.
-export NEIGHSTEER_SEARCH_STEPS=2
+export NEIGHSTEER_TEST_STEPS=2
 
 results=()
 status=0

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn gate_searches_histories_of_two_steps() {
         let settings = include_str!("../../../.ci/steps.sh");
-        assert!(settings.contains("\nexport NEIGHSTEER_SEARCH_STEPS=2\n"));
+        assert!(settings.contains("\nexport NEIGHSTEER_TEST_STEPS=2\n"));
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! If a router's MAC answers no traffic, only a routine probe finds that it has died. A node without
 //! the agent can be right by chance meanwhile, so there Safety allows the time of Recovery.
 //!
-//! `NEIGHSTEER_SEARCH_STEPS` sets the length of the histories, which is 1 by default. The gate
+//! `NEIGHSTEER_TEST_STEPS` sets the length of the histories, which is 1 by default. The gate
 //! plays 2 steps, and the full run 3.
 
 mod history;
@@ -81,9 +81,9 @@ impl Search {
 
 fn search(is_ipv6: bool) {
     #[expect(clippy::disallowed_methods, reason = "only the test reads it")]
-    let steps = env::var("NEIGHSTEER_SEARCH_STEPS").map_or(1, |text| {
+    let steps = env::var("NEIGHSTEER_TEST_STEPS").map_or(1, |text| {
         text.parse()
-            .expect("NEIGHSTEER_SEARCH_STEPS must be a number")
+            .expect("NEIGHSTEER_TEST_STEPS must be a number")
     });
     let mut search = Search::default();
     for setup in Setup::all(is_ipv6) {
