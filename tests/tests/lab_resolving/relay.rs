@@ -45,7 +45,7 @@ pub fn host_ipv6(host: u16) -> Ipv6Addr {
 fn assert_no_on_demand_writes(rig: &Rig) {
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
     let on_demand_writes = &writes["asked"];
-    assert_eq!(*on_demand_writes, json!(null), "{writes}");
+    assert_eq!(*on_demand_writes, json!(0), "{writes}");
 }
 
 /// Sends one packet to `ip` from each of five networks, then calls `send_reply`. Asserts that OVN

@@ -89,7 +89,6 @@ pub(super) fn warnings() -> Vec<Value> {
         json!({"need": need("yes", "steer"), "steering_gate": false}),
         json!({"resubmits": {"br-ex": {"used": 4_000, "left": 96, "advice": "turn steering on"}}}),
         json!({"groups": [{"not_counted": "its uplink is not known"}]}),
-        json!({"mirror": {"br-ex": {"mode": {"warning": "OVN will send 11 probes"}}}}),
         json!({"shared_lookup": {"br-ex": {"state": "unavailable", "reason": "no table"}}}),
         json!({"startup_faults": ["a patch port is missing"]}),
         json!({"limited_routers": ["GR_blue"]}),
