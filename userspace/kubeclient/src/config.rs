@@ -249,7 +249,7 @@ fn decode_certificates(pem: &[u8], warn: Warn) -> Result<Vec<Vec<u8>>, Error> {
              remove that text",
         );
     }
-    // Start anew at each block, so that one without its END marker does not swallow the next.
+    // Parse from each BEGIN line, so that a block without its END line does not hide the next.
     let pem = format!("\n{pem}");
     let certificates: Vec<_> = pem
         .match_indices("\n-----BEGIN CERTIFICATE-----")
