@@ -67,13 +67,9 @@ pub fn has_agent_cookie(flow: &str) -> bool {
 /// number of followers.
 pub const FLOW_COUNT: usize = 23;
 
-/// Returns whether the status shows that all steering flows are installed on `bridge`.
-///
-/// Version 0.1.0 installs fewer than [`FLOW_COUNT`]. It is accepted so that `NEIGHSTEER_BIN` can be used
-/// to confirm that a test fails on that version.
-pub fn is_steered(status: &Value, bridge: &Value) -> bool {
-    let is_old_version = status["version"] == "0.1.0" && bridge["flows"] != 0;
-    bridge["converged"] == true && (bridge["flows"] == FLOW_COUNT || is_old_version)
+/// Returns whether a bridge's status shows that all steering flows are installed.
+pub fn is_steered(bridge: &Value) -> bool {
+    bridge["converged"] == true && bridge["flows"] == FLOW_COUNT
 }
 
 /// A lab with a private directory for BPF pins. Every constructor except [`Rig::from_lab`] starts
@@ -155,7 +151,7 @@ impl Rig {
         let has_converged = |status: &Value| {
             let followers = status["groups"][0]["followers"].as_array().map(Vec::len);
             let mirror = &status["mirror"][BRIDGE];
-            bridge(status, BRIDGE).is_some_and(|bridge| is_steered(status, bridge))
+            bridge(status, BRIDGE).is_some_and(is_steered)
                 && mirror["synced"] == true
                 && followers.is_some_and(|followers| mirror["followers"] == followers)
         };

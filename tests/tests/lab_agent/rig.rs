@@ -8,7 +8,7 @@ pub use neighsteer_tests::rig::*;
 /// for the binding to be mirrored.
 pub fn wait_for_steering_and_mirroring(rig: &Rig, neighbour: &str) {
     rig.wait_until_status("steering", |status| {
-        bridge(status, BRIDGE).is_some_and(|bridge| is_steered(status, bridge))
+        bridge(status, BRIDGE).is_some_and(is_steered)
     });
     rig.make_source_learn_next_hop(neighbour);
     rig.wait_for_bindings_on_networks(neighbour.parse().unwrap(), &[0, 1]);
