@@ -137,8 +137,8 @@ impl EgressNode {
         set_flows("");
     }
 
-    /// Starts traffic through the gateway from each pod in both families, and waits until it works.
-    pub fn streams(&self, segment: &Segment, kind: Kind) -> Vec<Stream> {
+    /// Starts traffic through the gateway from each pod in both families.
+    pub fn start_streams(&self, segment: &Segment, kind: Kind) -> Vec<Stream> {
         let mut streams = Vec::new();
         for network in EGRESS_NETWORKS {
             let pod = self.rig.lab.pod_netns(network);
@@ -148,6 +148,12 @@ impl EgressNode {
                 })
             }));
         }
+        streams
+    }
+
+    /// Like [`Self::start_streams`], and waits until the traffic works.
+    pub fn streams(&self, segment: &Segment, kind: Kind) -> Vec<Stream> {
+        let streams = self.start_streams(segment, kind);
         for stream in &streams {
             stream.wait_for_exchanges(2).unwrap();
         }

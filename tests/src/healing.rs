@@ -8,9 +8,15 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use crate::{
-    lab::{AgentProcess, BRIDGE, EXTERNAL_INTERFACE, GATEWAY_IPV4, Network, POD_IPV4, POD_IPV6},
+    apiserver::{self, ApiServer, NODES},
+    egress_nodes::{egress_ip_object, start_api_server},
+    lab::{
+        AgentProcess, BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_IPV4, NODE, NODE_IPV4,
+        NODE_IPV6, Network, POD_IPV4, POD_IPV6, node_manifest,
+    },
     rig::{Rig, eventually},
     stale_macs::{Kind, MovingHost, Stream},
 };
@@ -42,6 +48,26 @@ pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
         rig.wait_for_lookup(BRIDGE, "active");
     }
     agent
+}
+
+/// Like [`healing_agent`], with an API server that assigns [`EGRESS_IPS`] to the node. The server
+/// runs until the sender is dropped.
+pub fn agent_with_assignments(
+    rig: &Rig,
+    mode: &str,
+) -> (AgentProcess, ApiServer, oneshot::Sender<()>) {
+    let (server, shutdown) = start_api_server(&rig.lab);
+    server.put(
+        NODES,
+        node_manifest(NODE, &rig.lab.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6),
+    );
+    server.enable_resource(apiserver::EGRESS_IPS);
+    for ip in EGRESS_IPS {
+        server.put(apiserver::EGRESS_IPS, egress_ip_object(ip, NODE));
+    }
+    let kubeconfig = format!("--kubeconfig={}", server.kubeconfig().display());
+    let agent = healing_agent(rig, &[mode, "--nodes=kubernetes", &kubeconfig]);
+    (agent, server, shutdown)
 }
 
 /// Returns the agent's healing status for the bridge.
@@ -158,7 +184,7 @@ pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
 }
 
 /// Runs every fault in turn: a host MAC change, a gateway MAC change, and stale EgressIP entries on
-/// the gateway. Requires pods on networks 0 and 1.
+/// the gateway. Requires pods on networks 0 and 1, and [`agent_with_assignments`].
 pub fn heal_each_fault(rig: &Rig) {
     add_egress_ips(rig);
     assert_host_move_heals(rig, Network(1));

@@ -7,8 +7,8 @@ use neighsteer_tests::{
     control_plane,
     frames::arp_announcement,
     healing::{
-        self, OTHER_MAC, assert_recovered, heal_each_fault, healing_agent, routed_streams,
-        set_gateway_mac,
+        self, OTHER_MAC, agent_with_assignments, assert_recovered, heal_each_fault, healing_agent,
+        routed_streams, set_gateway_mac,
     },
     lab::{BRIDGE, BondOn, Builder, FlowSet, GATEWAY_IPV4, Lab, Network, OvnVersion, Release},
     rig::{Rig, eventually, gateway_reply},
@@ -17,7 +17,8 @@ use neighsteer_tests::{
 use crate::{assert_no_incident, start_node};
 
 fn assert_all_faults_heal(builder: Builder, mode_flag: &str) {
-    let (rig, _agent) = start_node(builder, mode_flag);
+    let rig = Rig::from_lab(builder.pods_on_networks([0, 1, 2]).start().unwrap());
+    let _agent = agent_with_assignments(&rig, mode_flag);
     heal_each_fault(&rig);
     assert_no_incident(&rig);
     // Healing alone must neither install flows nor take the mirror lock.

@@ -1,7 +1,7 @@
 //! Tests that an EgressIP is announced by the node that it is assigned to, and by no other. Each test
 //! covers the default network and a UDN, in both families.
 
-use std::time::Instant;
+use std::{net::IpAddr, time::Instant};
 
 use neighsteer_tests::{
     apiserver::{EGRESS_IPS, Fault, NODES, Verb},
@@ -9,15 +9,15 @@ use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     healing::{OTHER_MAC, assert_recovered, status},
     lab::{BRIDGE, DropFlowWriter, EGRESS_NETWORKS, EgressIps, Network, node_manifest},
-    rig::{TIMEOUT, eventually},
+    rig::{Rig, TIMEOUT, eventually},
     stale_macs::Kind,
 };
 use serde_json::Value;
 
 use crate::{assert_no_incident, egress_ips::wait_for_why};
 
-fn incidents(node: &EgressNode) -> Vec<Value> {
-    let (incidents, _) = node.rig.query_json(&["incidents", "--all"]);
+fn incidents(rig: &Rig) -> Vec<Value> {
+    let (incidents, _) = rig.query_json(&["incidents", "--all"]);
     ["open", "over"]
         .map(|list| incidents[list].as_array().unwrap().clone())
         .concat()
@@ -25,16 +25,26 @@ fn incidents(node: &EgressNode) -> Vec<Value> {
 
 /// Waits until each address of `set` has a `node-address-taken` whose description contains `text`.
 pub(crate) fn wait_for_incidents(node: &EgressNode, set: EgressIps, text: &str) {
+    wait_for_cause(
+        &node.rig,
+        &set.all().collect::<Vec<_>>(),
+        "node-address-taken",
+        text,
+    );
+}
+
+/// Waits until each address has an incident with `cause` whose description contains `text`.
+pub(crate) fn wait_for_cause(rig: &Rig, addresses: &[IpAddr], cause: &str, text: &str) {
     eventually(text, || {
-        let incidents = incidents(node);
+        let incidents = incidents(rig);
         let is_reported = |ip: String| {
             incidents.iter().any(|incident| {
-                incident["cause"] == "node-address-taken"
+                incident["cause"] == cause
                     && incident["subject"] == ip
                     && incident["what"].as_str().unwrap().contains(text)
             })
         };
-        let are_reported = set.all().all(|ip| is_reported(ip.to_string()));
+        let are_reported = addresses.iter().all(|ip| is_reported(ip.to_string()));
         are_reported.then_some(()).ok_or(Value::from(incidents))
     });
 }
@@ -45,16 +55,24 @@ pub(crate) fn wait_for_silent(
     set: EgressIps,
     condition: impl Fn(&Value) -> bool,
 ) {
-    node.rig
-        .wait_until_status("the silent EgressIPs", |status| {
-            set.all().all(|ip| {
-                let mut silent = status["healing"][BRIDGE]["silent_egress_ips"]
-                    .as_array()
-                    .into_iter()
-                    .flatten();
-                silent.any(|silent| silent["address"] == ip.to_string() && condition(silent))
-            })
-        });
+    wait_for_silence(&node.rig, &set.all().collect::<Vec<_>>(), condition);
+}
+
+/// Like [`wait_for_silent`], for any addresses.
+pub(crate) fn wait_for_silence(
+    rig: &Rig,
+    addresses: &[IpAddr],
+    condition: impl Fn(&Value) -> bool,
+) {
+    rig.wait_until_status("the silent EgressIPs", |status| {
+        addresses.iter().all(|ip| {
+            let mut silent = status["healing"][BRIDGE]["silent_egress_ips"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            silent.any(|silent| silent["address"] == ip.to_string() && condition(silent))
+        })
+    });
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -121,7 +139,7 @@ fn former_node_never_announces_and_no_node_blames_the_gateway() {
         assert_eq!(status(&former.rig)["announcements"], announcements_before);
     }
 
-    for incident in [incidents(&former), incidents(&holder)].concat() {
+    for incident in [incidents(&former.rig), incidents(&holder.rig)].concat() {
         let cause = &incident["cause"];
         assert!(
             cause == "node-address-taken" || cause == "no-carrier",
@@ -180,6 +198,8 @@ fn server_keeps_an_address_that_is_assigned_to_the_node_and_a_proxy_does_not() {
         wait_for_silent(&node, taken, |silent| {
             silent["other_mac"] == OTHER_MAC.to_string()
         });
+        let text = format!("{OTHER_MAC} has answered for it");
+        assert_ne!(wait_for_why(&node.rig, &text), Some(EXIT_OK));
         for ip in taken.all() {
             let output = node.rig.run(&["why", "default", &ip.to_string()]);
             let text = String::from_utf8_lossy(&output.stdout);
@@ -201,14 +221,11 @@ fn server_keeps_an_address_that_is_assigned_to_the_node_and_a_proxy_does_not() {
 }
 
 #[test]
-fn agent_without_the_right_checks_the_wire_behind_a_virtual_mac() {
+fn address_heals_behind_a_virtual_mac() {
     let mut node = EgressNode::start(1);
     let segment = Segment::connect(&[&node], GatewayMac::Virtual);
-    for _ in 0..100 {
-        node.server
-            .inject_fault(EGRESS_IPS, Verb::List, Fault::Status(403));
-    }
     let set = EgressIps(1);
+    node.assign(set, &node.name);
     node.configure(Some(set));
     let streams = node.streams(&segment, Kind::Queries);
     let mut agent = node.agent("--heal");
@@ -227,6 +244,7 @@ fn agent_without_the_right_checks_the_wire_behind_a_virtual_mac() {
     assert_no_incident(&node.rig);
 
     let set = EgressIps(2);
+    node.assign(set, &node.name);
     node.configure(Some(set));
     node.with_drop_flow(DropFlowWriter::Ovnkube, || {
         let announcements_before = status(&node.rig)["announcements"].clone();
@@ -237,5 +255,31 @@ fn agent_without_the_right_checks_the_wire_behind_a_virtual_mac() {
     for stream in &streams {
         stream.wait_for_exchanges(1).unwrap();
     }
+}
+
+#[test]
+fn agent_without_the_right_announces_nothing_and_raises_an_incident() {
+    let mut node = EgressNode::start(1);
+    // No answer comes from a virtual MAC, so only probes show that the gateway works.
+    let segment = Segment::connect(&[&node], GatewayMac::Virtual);
+    for _ in 0..100 {
+        node.server
+            .inject_fault(EGRESS_IPS, Verb::List, Fault::Status(403));
+    }
+    let set = EgressIps(1);
+    node.assign(set, &node.name);
+    node.configure(Some(set));
+    let agent = node.agent("--heal");
+    // UDP counts as one-way unless the agent has seen an answer.
+    let _first_peer = node.streams(&segment, Kind::Queries);
+
+    // ovn-controller would announce the default network's addresses.
+    let addresses = set.of(Network(1));
+    segment.misdirect(addresses);
+    wait_for_silence(&node.rig, &addresses, |_| true);
+    let _second_peer = node.start_streams(&segment, Kind::Queries);
+    wait_for_cause(&node.rig, &addresses, "silent-host", "nothing comes back");
+    assert_eq!(incidents(&node.rig).len(), addresses.len());
+    assert_eq!(status(&node.rig)["announcements"], 0);
     assert_eq!(agent.log().matches("may not list EgressIPs").count(), 1);
 }

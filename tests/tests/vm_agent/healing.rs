@@ -7,7 +7,7 @@ use neighsteer_tests::{
         assert_misleading_failovers_heal,
         two_macs::{Role, TwoMacs, assert_outages_within_limits},
     },
-    healing::{heal_each_fault, healing_agent},
+    healing::{agent_with_assignments, heal_each_fault},
     lab::{FlowSet, Lab, Network},
     rig::Rig,
     vm,
@@ -33,7 +33,7 @@ fn stale_macs_are_healed_behind_bond() {
     } else {
         "--steer"
     };
-    let _agent = healing_agent(&rig, &[flag]);
+    let _agent = agent_with_assignments(&rig, flag);
     assert_former_holders_get_no_traffic(&rig);
     heal_each_fault(&rig);
     assert_misleading_failovers_heal(&rig, Network(1));

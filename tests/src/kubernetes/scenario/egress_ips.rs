@@ -1,10 +1,10 @@
-//! Checks that the chart's role lets an agent read EgressIPs, and that an agent heals without that
-//! right too.
+//! Checks that the chart's role lets an agent read EgressIPs, and that an agent announces none
+//! without that right.
 
 use std::net::IpAddr;
 
 use anyhow::{Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     context::{KUBECTL, Mode, StepContext},
@@ -18,7 +18,7 @@ use crate::{
     stale_macs::{Kind, Stream},
 };
 
-pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
+pub(super) fn heal_only_with_right(context: &StepContext) -> Result<()> {
     let user = &context.cluster.user;
     let node = context.cluster.first_node()?;
     let other_node = &context.cluster.last_node()?.name;
@@ -60,10 +60,13 @@ pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
             .replace_egress_ips(&node.addresses, old, Some(new))?;
         Ok(ip)
     };
+    let healing_status = || -> Result<Value> {
+        let status = context.run_on_node(node, "status --output json")?.json()?;
+        Ok(status["healing"][BRIDGE].clone())
+    };
     let wait_for_counter = |counter: &str, expected: u64| {
         retry_until(&format!("{expected} {counter}"), || {
-            let status = context.run_on_node(node, "status --output json")?.json()?;
-            let healing = &status["healing"][BRIDGE];
+            let healing = healing_status()?;
             ensure!(healing[counter] == expected, "{healing}");
             Ok(())
         })
@@ -81,7 +84,7 @@ pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
     apply(egress_ip_object(ip, &node.name))?;
     wait_for_counter("egress_ip_repairs", 1)?;
 
-    // Without the right, the agent cannot see the assignment, and finds no other host.
+    // Without the right, the agent cannot see the assignment.
     let without_right = json!([
         {"op": "test", "path": "/rules/2/resources", "value": ["egressips"]},
         {"op": "remove", "path": "/rules/2"},
@@ -89,9 +92,22 @@ pub(super) fn heal_with_and_without_right(context: &StepContext) -> Result<()> {
     user.run(&format!(
         "kubectl patch clusterrole neighsteer --type json --patch '{without_right}'"
     ))?;
-    send_from(Some(first), second)?;
-    wait_for_counter("egress_ip_repairs", 2)?;
-    stream.wait_for_exchanges(1)?;
+    let announcements = healing_status()?["announcements"].clone();
+    let ip = send_from(Some(first), second)?;
+    retry_until("10 s of silence", || {
+        let healing = healing_status()?;
+        let mut silent = healing["silent_egress_ips"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        let has_lasted = silent.any(|silent| {
+            silent["address"] == ip.to_string() && silent["silent_ms"].as_u64() > Some(10_000)
+        });
+        ensure!(has_lasted, "{healing}");
+        Ok(())
+    })?;
+    let healing = healing_status()?;
+    ensure!(healing["announcements"] == announcements, "{healing}");
     let log = user.run(&format!("{KUBECTL} logs {}", context.pod_name(node)?))?;
     ensure!(
         log.matches("may not list EgressIPs").count() == 1,

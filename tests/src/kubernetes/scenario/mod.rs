@@ -137,8 +137,8 @@ const STEPS: [Step; 23] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "an EgressIP heals with the chart's role, and without the right to list EgressIPs",
-        run: egress_ips::heal_with_and_without_right,
+        name: "an EgressIP heals with the chart's role, and is not announced without the right to list EgressIPs",
+        run: egress_ips::heal_only_with_right,
         on_failure: OnFailure::Stop,
     },
     Step {

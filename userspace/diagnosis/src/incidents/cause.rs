@@ -75,7 +75,8 @@ pub enum Cause {
     MirrorFull,
     /// The kernel's neighbour table is nearly full, or has overflowed.
     KernelTableFull,
-    /// Packets go to a neighbour's known MAC, and nothing comes back.
+    /// Packets go to a neighbour's known MAC, or leave from a VIP or an unconfirmed EgressIP, and
+    /// nothing comes back.
     SilentHost,
     /// A cause that only a newer agent knows.
     #[default]

@@ -1,4 +1,5 @@
-//! Reports `node-address-taken` if this node sends from an EgressIP or VIP that is not its own.
+//! Reports `node-address-taken` if this node sends from an EgressIP or VIP that is not its own, and
+//! `silent-host` if nothing comes back to an address that the API server does not confirm.
 //!
 //! The answers to such packets go to another host. So the neighbours that get the packets look
 //! silent, although they are healthy.
@@ -12,21 +13,12 @@ use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice};
 impl Inspection<'_> {
     /// Adds a finding for each such address, in place of the findings that it causes.
     pub(super) fn check_foreign_sources(&self, findings: &mut Vec<Finding>) {
-        let mut has_named_unconfirmed = false;
+        let mut unconfirmed = Vec::new();
         for source in &self.own_addresses.foreign_sources {
             let address = source.address;
             let is_symptom = |finding: &Finding| self.is_symptom_of(source, finding);
             let Some(holder) = self.describe_holder(source) else {
-                // The API server may be behind the silent neighbour, so that finding stays.
-                let symptom = findings.iter_mut().find(|finding| is_symptom(finding));
-                if let Some(finding) = symptom.filter(|_| !has_named_unconfirmed) {
-                    has_named_unconfirmed = true;
-                    finding.diagnosis.advice = format!(
-                        "the API server does not answer, and this node sends from {address}, which \
-                         may not be its own: see `kubectl get egressips`. Otherwise, {}",
-                        finding.diagnosis.advice
-                    );
-                }
+                unconfirmed.push(source);
                 continue;
             };
             if source.is_fault || findings.iter().any(is_symptom) {
@@ -36,19 +28,60 @@ impl Inspection<'_> {
                 findings.push(self.foreign_source_finding(source, &holder));
             }
         }
+
+        // A neighbour that answers nothing at all may be at fault, so its finding stays.
+        for finding in findings.iter_mut() {
+            let mut sources = unconfirmed.iter();
+            if let Some(source) = sources.find(|source| self.is_symptom_of(source, finding)) {
+                finding.diagnosis.advice = format!(
+                    "this node sends from {}, which may not be its own, and for which that \
+                     neighbour may have another MAC: {}. Otherwise, {}",
+                    source.address,
+                    unconfirmed_advice(source),
+                    finding.diagnosis.advice
+                );
+            }
+        }
+        unconfirmed.retain(|source| {
+            let is_explained = |finding: &Finding| {
+                blames_receiver(source, finding)
+                    || finding.diagnosis.subject.address() == Some(source.address)
+            };
+            source.lacks_answers && !findings.iter().any(is_explained)
+        });
+        findings.extend(
+            unconfirmed
+                .into_iter()
+                .map(|source| self.unconfirmed_finding(source)),
+        );
+    }
+
+    fn unconfirmed_finding(&self, source: &ForeignSource) -> Finding {
+        let address = source.address;
+        let diagnosis = Diagnosis {
+            what: format!(
+                "this node sends from {address} to several peers, and nothing comes back, although \
+                 the next hop answers. The next hop may have another MAC for the address"
+            ),
+            effect: format!("connections that leave this node from {address} get no answer"),
+            advice: format!(
+                "{}. If the next hop has this node's MAC for the address, look for a firewall or \
+                 for dead servers",
+                unconfirmed_advice(source)
+            ),
+            ..self.new_diagnosis(Cause::SilentHost, address)
+        };
+        diagnosis.with_figures(Figures::new(1_u64, "addresses"))
     }
 
     /// Whether `finding` blames a neighbour that gets packets from `source`, and answers ARP or NDP
     /// as far as we know. Linux sends some of its requests from `source` too.
     fn is_symptom_of(&self, source: &ForeignSource, finding: &Finding) -> bool {
         let is_healthy = |neighbour: IpAddr| {
-            neighbour.is_ipv4() == source.address.is_ipv4()
-                && (!self.is_unresolved(neighbour) || self.has_replied_recently(neighbour))
+            !self.is_unresolved(neighbour) || self.has_replied_recently(neighbour)
         };
-        let mut macs = finding.figures.iter().flat_map(|figures| &figures.macs);
-        matches!(finding.cause(), Cause::SilentHost | Cause::NoAnswer)
+        blames_receiver(source, finding)
             && finding.diagnosis.subject.address().is_some_and(is_healthy)
-            && macs.any(|mac| source.peers.contains(mac))
     }
 
     /// Says who has the address, or returns `None` if that is not known.
@@ -70,13 +103,6 @@ impl Inspection<'_> {
 
     fn foreign_source_finding(&self, source: &ForeignSource, holder: &str) -> Finding {
         let address = source.address;
-        let effect = if source.is_announced {
-            format!(
-                "the agent announced {address} before that host replied, so neighbours may send that host's traffic to this node"
-            )
-        } else {
-            format!("connections that leave this node from {address} get no answer")
-        };
         let server = source.other_mac.filter(|mac| {
             source.assignment == Assignment::ThisNode && !self.own_addresses.is_node_mac(*mac)
         });
@@ -97,7 +123,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!("this node sends from {address}, which {holder}"),
-            effect,
+            effect: format!("connections that leave this node from {address} get no answer"),
             advice,
             ..self.new_diagnosis(Cause::NodeAddressTaken, address)
         };
@@ -106,4 +132,33 @@ impl Inspection<'_> {
             ..Figures::new(1_u64, "addresses")
         })
     }
+}
+
+/// Whether `finding` says that a neighbour that gets packets from `source` is silent.
+fn blames_receiver(source: &ForeignSource, finding: &Finding) -> bool {
+    let neighbour = finding.diagnosis.subject.address();
+    let mut macs = finding.figures.iter().flat_map(|figures| &figures.macs);
+    matches!(finding.cause(), Cause::SilentHost | Cause::NoAnswer)
+        && neighbour.is_some_and(|ip| ip.is_ipv4() == source.address.is_ipv4())
+        && macs.any(|mac| source.peers.contains(mac))
+}
+
+/// Says why the agent does not announce the address, and what an operator can do instead.
+fn unconfirmed_advice(source: &ForeignSource) -> String {
+    let (reason, remedy) = if source.assignment == Assignment::NoAnswer {
+        (
+            "the API server does not answer, or has no Node object for this node",
+            "See `kubectl get egressips`, and check this node's access to the API server",
+        )
+    } else {
+        (
+            "it is no EgressIP, or the agent cannot read EgressIPs",
+            "For an EgressIP, the agent needs `--nodes kubernetes` and the right to list egressips",
+        )
+    };
+    format!(
+        "the agent does not announce the address, because {reason}. {remedy}. If the address is \
+         this node's, announce it ({}), and otherwise remove it from this node",
+        advice::announce_command(source.address)
+    )
 }

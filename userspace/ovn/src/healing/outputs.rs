@@ -217,10 +217,12 @@ pub struct ForeignSource {
     pub assignment: Assignment,
     /// Another host that claims the address.
     pub other_mac: Option<Mac>,
-    /// Whether the agent announced the address before that host replied.
-    pub is_announced: bool,
-    /// Whether the evidence is enough for an incident, even if no connection is known to fail.
+    /// Whether the address is known not to be this node's alone, even if no connection is known to
+    /// fail.
     pub is_fault: bool,
+    /// Whether the address is unconfirmed, and gets no answers from several peers although their
+    /// next hop works.
+    pub lacks_answers: bool,
     /// The MACs to which the unanswered packets go.
     pub peers: BTreeSet<Mac>,
 }

@@ -78,13 +78,12 @@ impl EgressIpReader {
         if !mem::replace(&mut self.has_logged_unavailable, true) {
             if status == FORBIDDEN {
                 tracing::warn!(
-                    "the agent may not list EgressIPs, so only ARP and NDP show whether another \
-                     node has one; allow it to `list` egressips.k8s.ovn.org"
+                    "the agent may not list EgressIPs, so it announces none; allow it to `list` \
+                     egressips.k8s.ovn.org"
                 );
             } else {
                 tracing::info!(
-                    "the cluster has no CRD for EgressIPs, so only ARP and NDP show whether \
-                     another host has an address"
+                    "the cluster has no CRD for EgressIPs, so the agent announces no address"
                 );
             }
         }

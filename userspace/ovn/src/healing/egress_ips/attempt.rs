@@ -1,49 +1,37 @@
-//! One attempt to repair a silent address. The cluster decides which node may announce it, and
-//! requests on the wire look for another host that has it.
+//! One attempt to repair a silent address. No frame is sent for an address unless the API server
+//! assigns it to this node: silence on the wire proves nothing, because the holder may be away.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
 //! | STALE | packets from the address go unanswered, and its backoff is over | DELAY |
 //! | DELAY | a second has passed, and the packets' next hop has just answered | LOOKUP |
-//! | LOOKUP | the address is assigned to another node or to none, or healing is off | STALE |
-//! | LOOKUP | the address is assigned to this node, or the cluster has not decided | PROBE |
-//! | PROBE | the address is assigned to this node, and a [server](super::server) may have replied | CONFIRM |
+//! | LOOKUP | the address is assigned to this node, and healing is on | PROBE |
+//! | LOOKUP | any other answer, or none | STALE |
+//! | PROBE | a [server](super::server) may have replied | CONFIRM |
 //! | CONFIRM | that host replies to two probes, and not as a proxy | STALE |
-//! | PROBE, CONFIRM | the requests time out | READY, or STALE if the cluster has not answered |
+//! | PROBE, CONFIRM | the requests time out | READY |
 //! | READY | ovnkube drops its announcements | BLOCKED, and afterwards DELAY |
 //! | READY | ovnkube does not | ANNOUNCE |
-//! | ANNOUNCE | the cluster has not decided, and another host's claim is recent | CLAIMED, and afterwards DELAY |
 //! | ANNOUNCE | nothing comes back after the first round | READY |
-//! | ANNOUNCE | the rounds are over | STALE, or VERIFY if the cluster has not decided |
-//! | VERIFY | the requests time out | STALE |
-//! | PROBE to VERIFY | another host replies, and the cluster has not decided | STALE |
+//! | ANNOUNCE | the rounds are over | STALE |
 //! | DELAY to READY | a packet comes back, or the node no longer has the address | STALE |
 //!
 //! The next hop's answer proves that the uplink works. It comes before the lookup, because the
 //! address may have been reassigned while the node was disconnected.
 
-use std::cmp::Reverse;
-
 use neighsteer_common::ids::Mac;
 
-use super::{Assignment, Entry, IN_FLIGHT_MS, backoff::MIN_BACKOFF_MS, egress_traffic};
+use super::{Assignment, Entry, IN_FLIGHT_MS, egress_traffic};
 use crate::{
     base::time::Millis,
     healing::{Frame, Node, Output, Repair, prober::Prober},
-    model::constants::BINDING_AGE_MS,
     neighbours::{Class, NeighbourTable, Probe, Rank, Trigger, end_of_delay},
 };
 
-/// Number of requests before an announcement, and after it (RFC 5227, 1.1).
-const PROBE_NUM: u8 = 3;
 /// Number of rounds of announcements in an attempt (RFC 5227, 1.1).
 const ANNOUNCE_NUM: u8 = 2;
-/// Wait after each request or round of announcements. Another host therefore has 2.4 s to reply.
-const RETRANSMIT_MS: u64 = 800;
-/// Wait after each request that follows an announcement.
-const VERIFY_RETRANSMIT_MS: u64 = 1_500;
-/// How long an address is considered taken after another host claims it.
-const MAX_CLAIM_AGE_MS: u64 = 10_000;
+/// Wait between the rounds.
+const ANNOUNCE_INTERVAL_MS: u64 = 800;
 /// How long the cluster's answer allows announcements, counted from the request.
 const MAX_ASSIGNMENT_AGE_MS: u64 = 6_000;
 /// How often ovnkube's drop flow is read while it matters.
@@ -62,14 +50,12 @@ pub(super) enum State {
     /// Waits for EgressIPs that were requested at this time or later.
     Lookup(Millis),
     Probe,
-    /// Probes a MAC that has replied for an address that is assigned to this node.
+    /// Probes a MAC that has replied for the address.
     Confirm {
         mac: Mac,
         awaits_reply: bool,
         replies: u8,
     },
-    /// Waits for the end of a claim by a host that has not replied.
-    Claimed,
     /// Waits for flows that were read at `since` or later.
     Ready {
         since: Millis,
@@ -83,7 +69,6 @@ pub(super) enum State {
         round: u8,
         frames_sent: usize,
     },
-    Verify,
 }
 
 /// What an attempt reads and writes.
@@ -144,7 +129,7 @@ impl Entry {
         }
         match self.state {
             State::Stale => context.output.repairs.extend(self.silence.repair.take()),
-            State::Probe | State::Confirm { .. } | State::Verify => {}
+            State::Probe | State::Confirm { .. } => {}
             State::Blocked(since) => self.poll_at = Some(since.max(now.after(POLL_MS))),
             _ => self.poll_at = Some(now.after(POLL_MS)),
         }
@@ -155,7 +140,7 @@ impl Entry {
         let blocked = State::Blocked(now.after(DROP_FLOW_INTERVAL_MS));
         let last_flow_read_at = ago(now, DROP_FLOW_INTERVAL_MS);
         match self.state {
-            State::Stale | State::Probe | State::Confirm { .. } | State::Verify => self.state,
+            State::Stale | State::Probe | State::Confirm { .. } => self.state,
             State::Announce { .. } => match context.drops_announcements(last_flow_read_at) {
                 Some(true) => blocked,
                 _ => self.state,
@@ -167,10 +152,7 @@ impl Entry {
             {
                 State::Delay
             }
-            State::Ready {
-                rounds_sent: 1.., ..
-            } if !self.is_silent(node, now) => self.end_announcements(context),
-            _ if !self.is_suspect(node, now) => State::Stale,
+            _ if !self.is_silent(node, now) || !node.is_egress_ip(self.ip) => State::Stale,
             State::Delay => {
                 if context.may_send && (self.path_may_be_at_fault(context) || !may_look_up) {
                     return State::Delay;
@@ -179,12 +161,7 @@ impl Entry {
                 self.silence.announced_at = None;
                 State::Lookup(now)
             }
-            // The wait for a working uplink can outlast the cluster's answer.
-            State::Lookup(since) => {
-                self.follow_assignment(since.max(ago(now, MIN_BACKOFF_MS)), context)
-            }
-            State::Claimed if self.is_claimed(node, now) => State::Claimed,
-            State::Claimed => State::Delay,
+            State::Lookup(since) => self.follow_assignment(since, context),
             State::Ready { since, rounds_sent } => match context.drops_announcements(since) {
                 Some(true) => blocked,
                 Some(false) => self.start_round(rounds_sent + 1, context),
@@ -204,63 +181,18 @@ impl Entry {
             context.output.needed_assignments.insert(self.ip);
             return self.state;
         };
-        let is_undecided = matches!(assignment, Assignment::Unknown | Assignment::NoAnswer);
-        let is_refused = !matches!(assignment, Assignment::Unknown | Assignment::ThisNode);
-        // A host that replied before the cluster's decision may be the former node.
-        if assignment == Assignment::ThisNode && !self.is_assigned_here() {
-            self.silence.other_mac = None;
-            self.conflict = None;
-        }
-        self.silence.assignment = assignment;
-        // Unanswered requests prove nothing unless the uplink works.
-        let needs_requests = is_undecided && context.may_send;
-        let can_request = needs_requests && self.has_working_uplink(context) == Some(true);
-        if needs_requests && !can_request && !is_refused {
-            return self.state;
-        }
-
-        if is_refused {
-            self.refusals = self.refusals.saturating_add(1);
-        } else {
+        if matches!(assignment, Assignment::ThisNode | Assignment::Unknown) {
             self.count_attempt(context.now);
-        }
-        if can_request {
-            self.start_requests(RETRANSMIT_MS, context);
-            State::Probe
-        } else if context.may_send && self.is_assigned_here() {
-            self.start_search(context)
         } else {
-            State::Stale
+            self.refusals = self.refusals.saturating_add(1);
         }
-    }
-
-    /// Asks all hosts for the address.
-    fn start_requests(&self, retransmit_ms: u64, context: &mut Context<'_, impl Node>) {
-        let target = (self.ip, Mac::BROADCAST);
-        // Replace any requests left over from an earlier attempt.
-        context.prober.stop(target);
-        context.prober.start(Probe {
-            rank: Rank::SteadyTraffic(Reverse(context.now)),
-            frames: PROBE_NUM,
-            retransmit_ms,
-            ..Probe::new(
-                target,
-                Trigger::Conflict,
-                self.request_class(context.node),
-                context.now,
-            )
-        });
-    }
-
-    /// Traffic that used to be answered takes priority, unless an attempt has already failed.
-    fn request_class(&self, node: &impl Node) -> Class {
-        let is_first =
-            self.silence.attempts <= 1 && self.refusals <= 1 && self.silence.announced_at.is_none();
-        if is_first && egress_traffic(self.ip, node).answers > 0 {
-            Class::Interrupted
-        } else {
-            Class::Routine
+        self.silence.assignment = Some(assignment);
+        if !self.is_assigned_here() {
+            self.silence.other_mac = None;
+        } else if context.may_send {
+            return self.start_search(context);
         }
+        State::Stale
     }
 
     /// The frames of one round. Some devices learn from only one of them.
@@ -303,19 +235,10 @@ impl Entry {
         }
     }
 
-    /// Ends the attempt, or first asks again for a host that was away during the requests.
-    fn end_announcements(&self, context: &mut Context<'_, impl Node>) -> State {
-        if self.is_assigned_here() {
-            return State::Stale;
-        }
-        self.start_requests(VERIFY_RETRANSMIT_MS, context);
-        State::Verify
-    }
-
     /// Returns the target MAC under which the prober schedules the frames of the current state.
     pub(super) const fn target_mac(&self) -> Option<Mac> {
         match self.state {
-            State::Probe | State::Verify => Some(Mac::BROADCAST),
+            State::Probe => Some(Mac::BROADCAST),
             State::Confirm { mac, .. } | State::Announce { own_mac: mac, .. } => Some(mac),
             _ => None,
         }
@@ -345,25 +268,16 @@ impl Entry {
             return Some(Frame::OwnerRequest(self.ip));
         };
 
-        if self.is_assigned_here() {
-            // The other frames of a round follow its first within a few seconds.
-            let max_age_ms = if frames_sent == 0 {
-                MAX_ASSIGNMENT_AGE_MS
+        // The other frames of a round follow its first within a few seconds.
+        let max_age_ms = MAX_ASSIGNMENT_AGE_MS * if frames_sent == 0 { 1 } else { 2 };
+        if node.assignment(self.ip, ago(now, max_age_ms)) != Some(Assignment::ThisNode) {
+            // Only an address that has waited for its turn is looked up again at once.
+            self.state = if has_announced {
+                State::Stale
             } else {
-                2 * MAX_ASSIGNMENT_AGE_MS
+                self.silence.attempts = self.silence.attempts.saturating_sub(1);
+                State::Delay
             };
-            if node.assignment(self.ip, ago(now, max_age_ms)) != Some(Assignment::ThisNode) {
-                // Only an address that has waited for its turn is looked up again at once.
-                self.state = if has_announced {
-                    State::Stale
-                } else {
-                    self.silence.attempts = self.silence.attempts.saturating_sub(1);
-                    State::Delay
-                };
-                return None;
-            }
-        } else if self.is_claimed(node, now) {
-            self.state = State::Claimed;
             return None;
         }
         self.state = State::Announce {
@@ -380,88 +294,30 @@ impl Entry {
     pub(super) fn on_timeout(&mut self, context: &mut Context<'_, impl Node>) {
         let now = context.now;
         self.poll_at = Some(now);
-        if self.is_assigned_here()
-            && matches!(self.state, State::Probe | State::Confirm { .. })
-            && let Some(state) = self.confirm_replier(context)
-        {
-            self.state = state;
-            return;
-        }
         self.state = match self.state {
-            State::Probe | State::Confirm { .. } => {
-                // A host that replied in the last attempt may only be briefly offline, so it must
-                // miss two attempts before we announce.
-                let had_other_host = self.silence.other_mac.take().is_some();
-                if had_other_host || self.silence.assignment == Assignment::NoAnswer {
-                    State::Stale
-                } else {
-                    self.conflict = None;
-                    State::Ready {
-                        since: now,
-                        rounds_sent: 0,
-                    }
-                }
-            }
+            State::Probe | State::Confirm { .. } => self.continue_search(context),
             State::Announce { round, .. } if round < ANNOUNCE_NUM => State::Ready {
-                since: now.after(RETRANSMIT_MS),
+                since: now.after(ANNOUNCE_INTERVAL_MS),
                 rounds_sent: round,
             },
-            State::Announce { .. } => self.end_announcements(context),
             _ => State::Stale,
         };
     }
 
-    /// Whether the attempt has asked for other hosts that have the address.
-    pub(super) const fn awaits_other_host(&self) -> bool {
-        matches!(
-            self.state,
-            State::Probe
-                | State::Confirm { .. }
-                | State::Ready { .. }
-                | State::Announce { .. }
-                | State::Verify
-        )
-    }
-
-    pub(super) fn on_other_host(&mut self, mac: Mac, now: Millis) {
-        if !self.awaits_other_host() || (self.is_assigned_here() && !self.note_replier(mac)) {
-            return;
-        }
-        self.state = State::Stale;
-        self.poll_at = None;
-        self.silence.other_mac = Some(mac);
-        self.silence.repair = None;
-        if self.silence.announced_at.is_some() {
-            self.conflict = Some((mac, now));
-        }
+    /// Whether the attempt has got its assignment, and sends frames.
+    pub(super) const fn is_sending(&self) -> bool {
+        self.target_mac().is_some() || matches!(self.state, State::Ready { .. })
     }
 
     /// Whether the first attempt is running, or has announced the address after `since`.
     pub(super) fn is_under_repair(&self, since: Millis) -> bool {
-        let is_running = match self.state {
-            State::Lookup(started_at) => started_at > since,
-            State::Probe | State::Confirm { .. } | State::Ready { .. } | State::Announce { .. } => {
-                true
-            }
-            _ => false,
-        };
-        // The next attempt after a refusal comes soon, and may find the address's holder.
-        let last_step_at = if self.refusals > 0 {
-            self.started_at
-        } else {
-            self.silence.announced_at
-        };
-        self.silence.attempts <= 1 && (is_running || last_step_at.is_some_and(|at| at > since))
+        let is_running = self.is_sending() || matches!(self.state, State::Lookup(at) if at > since);
+        self.silence.attempts <= 1 && (is_running || self.silence.announced_at > Some(since))
     }
 
     /// Whether the address has just been looked up, and waits for its first announcement.
     pub(super) fn is_queued(&self, now: Millis) -> bool {
-        let is_waiting = match self.state {
-            State::Lookup(_) | State::Ready { .. } | State::Announce { .. } => true,
-            State::Probe | State::Confirm { .. } => self.is_assigned_here(),
-            _ => false,
-        };
-        is_waiting
+        (self.is_sending() || matches!(self.state, State::Lookup(_)))
             && self.silence.announced_at.is_none()
             && self
                 .started_at
@@ -469,39 +325,18 @@ impl Entry {
     }
 
     pub(super) fn is_assigned_here(&self) -> bool {
-        self.silence.assignment == Assignment::ThisNode
+        self.silence.assignment == Some(Assignment::ThisNode)
     }
 
     fn is_silent(&self, node: &impl Node, now: Millis) -> bool {
         egress_traffic(self.ip, node).is_still_silent(self.silence.since, now)
     }
 
-    /// Whether the address is still silent, and the node still has it.
-    fn is_suspect(&self, node: &impl Node, now: Millis) -> bool {
-        self.is_silent(node, now) && node.is_egress_ip(self.ip)
-    }
-
-    /// Whether another host has recently sent ARP or NDP with this address.
-    fn is_claimed(&self, node: &impl Node, now: Millis) -> bool {
-        let Some(claim) = node.other_claim(self.ip, node.group().bridge_mac) else {
-            return false;
-        };
-        // We do not see replies from a host on a local bridge port, so its claim must last longer.
-        let max_age_ms = if claim.is_local {
-            BINDING_AGE_MS
-        } else {
-            MAX_CLAIM_AGE_MS
-        };
-        now.since(claim.at) < max_age_ms
-    }
-
     /// Records a repair if a peer that was silent answers right after an announcement. Another
     /// peer's answer proves nothing, because it might have come anyway.
     fn check_recovery(&mut self, node: &impl Node, now: Millis) {
         let silence = &mut self.silence;
-        let (Some(announced_at), None, None) =
-            (silence.announced_at, silence.repair, silence.other_mac)
-        else {
+        let (Some(announced_at), None) = (silence.announced_at, silence.repair) else {
             return;
         };
         let traffic = egress_traffic(self.ip, node);

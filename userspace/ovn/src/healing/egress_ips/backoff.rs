@@ -12,7 +12,7 @@ const ATTEMPT_BURST: u64 = 5;
 /// double it, up to [`MIN_BACKOFF_MS`].
 const SHORT_BACKOFF_MS: u64 = 4_000;
 /// Bounds on the backoff between other attempts.
-pub(super) const MIN_BACKOFF_MS: u64 = 60_000;
+const MIN_BACKOFF_MS: u64 = 60_000;
 pub(super) const MAX_BACKOFF_MS: u64 = 480_000;
 /// How long an observer waits for any answer before it looks up an address with one-way traffic.
 const ONE_WAY_PATIENCE_MS: u64 = 30_000;
@@ -36,7 +36,6 @@ impl Entry {
         let is_claimed = self.claimant(node).is_some();
         let is_one_way = peers.is_some_and(|peers| peers.awaited_at <= last_event_at)
             && !is_claimed
-            && self.conflict.is_none()
             && self.refusals == 0;
         if is_one_way && !may_send && now.since(silence.since) < ONE_WAY_PATIENCE_MS {
             return false;
@@ -44,7 +43,7 @@ impl Entry {
         let Some(started_at) = self.started_at else {
             return true;
         };
-        let was_held_back = silence.attempts > 0 && silence.announced_at.is_none();
+        let was_held_back = self.is_assigned_here() && silence.announced_at.is_none();
         let owes_announcement = may_send && was_held_back;
         // One-way traffic to changing ports, or to evicted peers, keeps looking like a new silence.
         let may_be_new_fault = has_new_silence && u64::from(silence.attempts) < ATTEMPT_BURST;
@@ -52,13 +51,12 @@ impl Entry {
             return false;
         }
 
-        let may_hurry = self.conflict.is_none() && !was_held_back;
         let is_within_burst = self.burst_ends_at.since(now) <= (ATTEMPT_BURST - 1) * MIN_BACKOFF_MS;
         let backoff_ms = if self.refusals > 0 {
             doubled(SHORT_BACKOFF_MS, self.refusals).min(MIN_BACKOFF_MS)
-        } else if may_hurry && has_new_silence && is_within_burst {
+        } else if !was_held_back && has_new_silence && is_within_burst {
             NEW_SILENCE_BACKOFF_MS
-        } else if may_hurry && is_claimed && silence.attempts == 0 {
+        } else if is_claimed && silence.attempts == 0 {
             // Either the address has moved away, or its former node has taken it back.
             SHORT_BACKOFF_MS
         } else {

@@ -29,10 +29,7 @@ impl Entry {
 
     /// Whether the packets' next hop has just answered traffic or a probe. If not, requests a probe.
     /// Returns `None` if there is nobody to probe, because no router has the packets' MAC.
-    pub(super) fn has_working_uplink(
-        &mut self,
-        context: &mut Context<'_, impl Node>,
-    ) -> Option<bool> {
+    fn has_working_uplink(&mut self, context: &mut Context<'_, impl Node>) -> Option<bool> {
         let (node, now) = (context.node, context.now);
         let neighbours = &mut *context.neighbours;
         let (_, mac) = self.path;

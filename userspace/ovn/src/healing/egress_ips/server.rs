@@ -4,7 +4,9 @@
 //! proxy, or from a switch on behalf of a MAC that is gone. The first is known by its MAC, and so is
 //! a next hop's proxy. Any other MAC is a server's if it also replies to [`Frame::OwnerProbe`].
 //!
-//! An NDP proxy replies to that probe too, but without the Override flag (RFC 4861, 7.2.8).
+//! An NDP proxy replies to that probe too, but without the Override flag (RFC 4861, 7.2.8). A host with
+//! an anycast address clears the flag too, and so is taken for a proxy. An EVPN leaf that suppresses
+//! ARP or NDP usually forwards the probe, so a dead MAC does not reply.
 //!
 //! [`Frame::OwnerProbe`]: crate::healing::Frame::OwnerProbe
 
@@ -43,23 +45,22 @@ impl Entry {
         State::Probe
     }
 
-    /// Records a frame from another host. Returns whether it shows that the host is a server.
-    pub(super) fn note_replier(&mut self, mac: Mac) -> bool {
-        match &mut self.state {
-            State::Confirm {
-                mac: probed,
-                awaits_reply,
-                replies,
-            } if *probed == mac => {
-                *replies += u8::from(mem::take(awaits_reply));
-                *replies >= MIN_REPLIES
+    /// Records a frame from another host, and ends the attempt if that host is a server.
+    pub(super) fn note_replier(&mut self, mac: Mac) {
+        if let State::Confirm {
+            mac: probed,
+            awaits_reply,
+            replies,
+        } = &mut self.state
+            && *probed == mac
+        {
+            *replies += u8::from(mem::take(awaits_reply));
+            if *replies >= MIN_REPLIES {
+                self.state = State::Stale;
+                self.silence.other_mac = Some(mac);
             }
-            _ => {
-                if self.repliers.len() < MAX_PEERS {
-                    self.repliers.insert(mac);
-                }
-                false
-            }
+        } else if self.is_sending() && self.repliers.len() < MAX_PEERS {
+            self.repliers.insert(mac);
         }
     }
 
@@ -75,11 +76,8 @@ impl Entry {
         }
     }
 
-    /// Probes the next MAC that may be a server's. Returns `None` if none is left.
-    pub(super) fn confirm_replier(
-        &mut self,
-        context: &mut Context<'_, impl Node>,
-    ) -> Option<State> {
+    /// Probes the next MAC that may be a server's, or ends the search if none is left.
+    pub(super) fn continue_search(&mut self, context: &mut Context<'_, impl Node>) -> State {
         let (node, now) = (context.node, context.now);
         // A host on a local bridge port gets neither our requests nor our probes.
         let local = node
@@ -87,11 +85,20 @@ impl Entry {
             .filter(|claim| claim.is_local && now.since(claim.at) < BINDING_AGE_MS);
         if let Some(claim) = local {
             self.silence.other_mac = Some(claim.mac);
-            return Some(State::Stale);
+            return State::Stale;
         }
 
         let mac = loop {
-            let mac = self.repliers.pop_first()?;
+            let Some(mac) = self.repliers.pop_first() else {
+                // A server may only be briefly offline, so it must miss two attempts.
+                return match self.silence.other_mac.take() {
+                    Some(_) => State::Stale,
+                    None => State::Ready {
+                        since: now,
+                        rounds_sent: 0,
+                    },
+                };
+            };
             if !node.is_node_mac(mac) && !self.is_next_hop_mac(mac, node) {
                 break mac;
             }
@@ -104,11 +111,11 @@ impl Entry {
             retransmit_ms: REPLY_TIMEOUT_MS / 2,
             ..Probe::new((self.ip, mac), Trigger::Conflict, self.round_class(1), now)
         });
-        Some(State::Confirm {
+        State::Confirm {
             mac,
             awaits_reply: false,
             replies: 0,
-        })
+        }
     }
 
     fn is_next_hop_mac(&self, mac: Mac, node: &impl Node) -> bool {

@@ -10,6 +10,7 @@ fn world_with_stale_gateway() -> World {
     let mut world = World::with_neighbour(Mode::FanOut, GATEWAY, Host::two_way(mac(1)));
     world.streams[0].egress_ip = Some(EGRESS_IP);
     world.node.egress_ips.insert(EGRESS_IP);
+    world.assignment = Assignment::ThisNode;
     world.advance_ms(5_000);
     assert_eq!(world.frames(), []);
     world.misdirected.insert(EGRESS_IP);
@@ -37,60 +38,31 @@ fn unclaimed_egress_ip_is_announced_once_per_fault() {
     }
 }
 
-#[test]
-fn new_owner_keeps_address_despite_late_reply() {
-    for delay_ms in [0, 1_000, 2_300] {
-        let mut world = world_with_stale_gateway();
-        world.hosts.insert(
-            EGRESS_IP,
-            vec![Host::arp_only(NEW_MAC).with_delay(delay_ms)],
-        );
-        world.advance_ms(300_000);
-        assert_eq!(announcement_count(&world), 0);
-        let silent = world.healer.silent_egress_ips(&world.node, world.now);
-        assert_eq!(silent[0].other_mac, Some(NEW_MAC));
-    }
+/// The frames that name the address. Even a request is a write, because routers learn its reply.
+fn frames_for_address(world: &World) -> Vec<Frame> {
+    let mut frames = world.frames();
+    frames.retain(|frame| !matches!(frame, Frame::Probe(GATEWAY, _) | Frame::Request(GATEWAY)));
+    frames
 }
 
 #[test]
-fn reconnected_node_does_not_steal_address() {
-    for outage_ms in (1_000..8_000).step_by(250) {
-        let mut world = world_with_stale_gateway();
-        world
-            .hosts
-            .insert(EGRESS_IP, vec![Host::arp_only(NEW_MAC).with_delay(2_000)]);
-        world.is_uplink_down = true;
-        world.advance_ms(outage_ms);
-        world.is_uplink_down = false;
-        world.advance_ms(10_000);
-        assert_eq!(announcement_count(&world), 0, "{outage_ms}");
+fn no_frame_is_sent_for_an_unconfirmed_address_whether_or_not_its_holder_is_away() {
+    for assignment in [Assignment::Unknown, Assignment::NoAnswer] {
+        for holders in [vec![], vec![Host::arp_only(NEW_MAC)]] {
+            let mut world = world_with_stale_gateway();
+            world.assignment = assignment.clone();
+            world.hosts.insert(EGRESS_IP, holders);
+            world.advance_ms(600_000);
+            assert_eq!(frames_for_address(&world), []);
+            assert!(world.lookups <= 4 + 10, "{}", world.lookups);
+        }
     }
-}
-
-#[test]
-fn foreign_announcement_delays_ours_by_ten_seconds() {
-    let mut world = world_with_stale_gateway();
-    world.node.latest_claims.insert(
-        EGRESS_IP,
-        OtherClaim {
-            mac: NEW_MAC,
-            at: world.now,
-            requested_at: None,
-            is_local: false,
-        },
-    );
-    world.advance_ms(10_000);
-    assert_eq!(announcement_count(&world), 0);
-    world.advance_ms(5_000);
-    assert!(world.misdirected.is_empty());
-    world.advance_ms(5_000);
-    assert_eq!(world.repairs[0].old_mac, Some(NEW_MAC));
 }
 
 #[test]
 fn unassigned_address_is_not_announced() {
     // The address is unassigned either at once or just before it would be announced.
-    for assigned_ms in [0, 3_600] {
+    for assigned_ms in [0, 1_700] {
         let mut world = world_with_stale_gateway();
         world.advance_ms(assigned_ms);
         world.node.egress_ips.clear();
@@ -122,17 +94,18 @@ fn observer_reports_silent_address_without_sending() {
 }
 
 #[test]
-fn sporadic_answers_cause_one_attempt_per_minute_and_no_repair() {
-    for silent_ms in [1_500, 2_500, 6_000] {
+fn sporadic_answers_cause_one_attempt_per_minute_and_no_repair_unless_they_follow_it() {
+    // After 2.5 s, the peer answers the first packet after the announcement, as it would after a repair.
+    for (silent_ms, repairs) in [(1_500, 0), (2_500, 1), (4_500, 0), (6_000, 0)] {
         let mut world = world_with_stale_gateway();
         world.misdirected.clear();
         world.run_with_intermittent_host(GATEWAY, Host::arp_only(mac(1)), silent_ms);
-        // One attempt is three requests, two rounds of three frames, and three requests.
+        // One attempt is a request, and two rounds of three frames.
         world
             .sent_frames
             .retain(|(_, frame)| !matches!(frame, Frame::Probe(GATEWAY, _)));
-        assert!(world.sent_frames.len() <= 12, "{:?}", world.sent_frames);
-        assert_eq!(world.repairs, []);
+        assert!(world.sent_frames.len() <= 7, "{:?}", world.sent_frames);
+        assert_eq!(world.repairs.len(), repairs, "{silent_ms}");
     }
 }
 
@@ -182,7 +155,6 @@ const SERVER: Host = Host::two_way(NEW_MAC);
 /// Creates a world where `hosts` reply for an EgressIP that is assigned to this node.
 fn world_with_repliers(hosts: &[Host]) -> World {
     let mut world = world_with_stale_gateway();
-    world.assignment = Assignment::ThisNode;
     world.node.node_macs.insert(OLD_MAC);
     world.hosts.insert(EGRESS_IP, hosts.to_vec());
     world
@@ -278,7 +250,7 @@ fn server_that_only_replies_keeps_an_assigned_address_and_is_named() {
         for ms in [6_000, 60_000, 900_000] {
             world.advance_ms(ms);
             let [source] = foreign_sources(&mut world).try_into().unwrap();
-            assert!(source.is_fault && !source.is_announced);
+            assert!(source.is_fault);
             assert_eq!(source.other_mac, hosts.last().map(|host| host.mac));
         }
         assert_eq!((announcement_count(&world), world.repairs.len()), (0, 0));
@@ -351,15 +323,12 @@ fn gateway_that_learns_from_only_one_kind_of_frame_is_corrected() {
         |frame| *frame == Frame::ProbeFrom(EGRESS_IP, (GATEWAY, mac(1))),
     ];
     for kind in kinds {
-        for assignment in [Assignment::ThisNode, Assignment::Unknown] {
-            let mut world = world_with_stale_gateway();
-            world.assignment = assignment;
-            world.gateway_learns_from = kind;
-            world.advance_ms(5_000);
-            assert!(world.misdirected.is_empty());
-            world.advance_ms(10_000);
-            assert_eq!(world.repairs.len(), 1);
-        }
+        let mut world = world_with_stale_gateway();
+        world.gateway_learns_from = kind;
+        world.advance_ms(5_000);
+        assert!(world.misdirected.is_empty());
+        world.advance_ms(10_000);
+        assert_eq!(world.repairs.len(), 1);
     }
 }
 
@@ -381,21 +350,22 @@ fn address_is_not_announced_until_the_cluster_confirms_it() {
 }
 
 #[test]
-fn node_without_its_api_server_finds_the_new_holder_on_the_wire() {
-    let mut world = world_with_stale_gateway();
-    world.assignment = Assignment::NoAnswer;
-    world.hosts.insert(EGRESS_IP, vec![Host::arp_only(NEW_MAC)]);
-    world.advance_ms(4_000);
-    let [source] = foreign_sources(&mut world).try_into().unwrap();
-    assert!(source.is_fault && source.other_mac == Some(NEW_MAC));
-}
-
-#[test]
-fn next_hop_with_proxy_arp_is_no_other_holder() {
-    let mut world = world_with_stale_gateway();
-    world.hosts.insert(EGRESS_IP, vec![Host::arp_only(mac(1))]);
-    world.advance_ms(10_000);
-    assert_eq!(foreign_sources(&mut world), []);
+fn claim_of_an_unconfirmed_address_is_a_fault_unless_it_is_the_next_hops() {
+    for assignment in [Assignment::Unknown, Assignment::NoAnswer] {
+        for (claimant, other_mac) in [(NEW_MAC, Some(NEW_MAC)), (GATEWAY_PROXY.mac, None)] {
+            let mut world = world_with_stale_gateway();
+            world.assignment = assignment.clone();
+            world
+                .node
+                .note_claim(EGRESS_IP, Event::Claim(claimant), world.now);
+            world.advance_ms(4_500);
+            let [source] = foreign_sources(&mut world).try_into().unwrap();
+            assert_eq!(
+                (source.is_fault, source.other_mac),
+                (other_mac.is_some(), other_mac)
+            );
+        }
+    }
 }
 
 #[test]
@@ -420,7 +390,6 @@ fn assignment_is_read_after_the_uplink_returns() {
 fn move_of_the_gateway_causes_no_announcement() {
     let mut world = world_with_stale_gateway();
     world.misdirected.clear();
-    world.assignment = Assignment::ThisNode;
     world.hosts.insert(GATEWAY, vec![Host::two_way(NEW_MAC)]);
     world.advance_ms(10_000);
     assert_eq!((world.lookups, world.repairs.len()), (0, 1));
@@ -429,7 +398,6 @@ fn move_of_the_gateway_causes_no_announcement() {
 #[test]
 fn address_that_its_former_node_takes_back_heals_again() {
     let mut world = world_with_stale_gateway();
-    world.assignment = Assignment::ThisNode;
     world.advance_ms(10_000);
     let claim = OtherClaim {
         mac: OLD_MAC,
@@ -454,40 +422,19 @@ fn observer_looks_up_the_assignment_without_sending() {
 
 #[test]
 fn nothing_is_announced_while_ovnkube_drops_its_announcements() {
-    for assignment in [Assignment::ThisNode, Assignment::Unknown] {
-        let mut world = world_with_stale_gateway();
-        world.assignment = assignment;
-        world.has_drop_flow = true;
-        world.advance_ms(100_000);
-        assert_eq!((announcement_count(&world), world.lookups), (0, 1));
-        world.has_drop_flow = false;
-        world.advance_ms(6_000);
-        assert_eq!((announcement_count(&world), world.lookups), (1, 2));
-    }
-}
-
-#[test]
-fn reply_after_our_announcement_is_a_conflict_and_no_repair() {
     let mut world = world_with_stale_gateway();
-    world.advance_ms(5_500);
-    assert_eq!(announcement_count(&world), 1);
-    world.hosts.insert(EGRESS_IP, vec![Host::arp_only(NEW_MAC)]);
-    world.advance_ms(30_000);
-    let [source] = foreign_sources(&mut world).try_into().unwrap();
-    assert!(source.is_fault && source.is_announced);
-
-    // The holder takes its address back.
-    world.misdirected.insert(EGRESS_IP);
-    world.advance_ms(600_000);
-    assert_eq!(announcement_count(&world), 1);
-    assert_eq!(world.repairs, []);
+    world.has_drop_flow = true;
+    world.advance_ms(100_000);
+    assert_eq!((announcement_count(&world), world.lookups), (0, 1));
+    world.has_drop_flow = false;
+    world.advance_ms(6_000);
+    assert_eq!((announcement_count(&world), world.lookups), (1, 2));
 }
 
 #[test]
 fn tenant_that_starts_and_stops_its_traffic_causes_one_lookup_a_minute() {
     let mut world = world_with_stale_gateway();
     world.misdirected.clear();
-    world.assignment = Assignment::ThisNode;
     world.run_with_intermittent_host(GATEWAY, Host::arp_only(mac(1)), 2_500);
     assert_eq!(world.lookups, 1);
 }
@@ -505,7 +452,6 @@ fn address_that_the_agent_notices_late_heals_without_further_delay() {
 #[test]
 fn address_heals_behind_a_gateway_that_ignores_unicast_probes() {
     let mut world = world_with_stale_gateway();
-    world.assignment = Assignment::ThisNode;
     world
         .hosts
         .insert(GATEWAY, vec![Host::two_way(mac(1)).ignoring_unicast()]);
@@ -516,7 +462,6 @@ fn address_heals_behind_a_gateway_that_ignores_unicast_probes() {
 #[test]
 fn fifty_addresses_that_arrive_at_once_each_get_a_whole_round() {
     let mut world = world_with_stale_gateway();
-    world.assignment = Assignment::ThisNode;
     world.gateway_learns_from = |frame| matches!(frame, Frame::ProbeFrom(..));
     for egress_ip in (61..110).map(ip) {
         let mut stream = world.streams[0];

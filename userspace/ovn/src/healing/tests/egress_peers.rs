@@ -49,17 +49,14 @@ fn assert_fault_heals(world: &mut World, streams: &[Stream]) {
 
 #[test]
 fn backup_of_a_dead_server_is_no_repair_and_delays_no_real_one() {
-    for assignment in [Assignment::ThisNode, Assignment::Unknown] {
-        for port in [Peer::Tcp, Peer::Udp] {
-            for dead_ms in (1_000..6_000).step_by(500) {
-                let mut world = new_world();
-                world.assignment = assignment.clone();
-                for _ in 0..10 {
-                    send(&mut world, &[silent(port(1))], dead_ms);
-                    send(&mut world, &[healthy(port(2))], 15_000);
-                }
-                assert_fault_heals(&mut world, &[healthy(port(2))]);
+    for port in [Peer::Tcp, Peer::Udp] {
+        for dead_ms in (1_000..6_000).step_by(500) {
+            let mut world = new_world();
+            for _ in 0..10 {
+                send(&mut world, &[silent(port(1))], dead_ms);
+                send(&mut world, &[healthy(port(2))], 15_000);
             }
+            assert_fault_heals(&mut world, &[healthy(port(2))]);
         }
     }
 }
@@ -140,4 +137,89 @@ fn one_way_traffic_to_changing_ports_causes_only_five_lookups() {
         send(&mut world, &[silent(Peer::Udp(port))], 1_000);
     }
     assert_eq!(world.lookups, 5);
+}
+
+/// Runs `test` for each kind of unconfirmed address, on a node whose other traffic has answers.
+fn for_each_unconfirmed(test: impl Fn(&mut World)) {
+    for assignment in [Assignment::Unknown, Assignment::NoAnswer] {
+        for healing in [Some(INTERVAL_MS), None] {
+            let mut world = new_world();
+            world.assignment = assignment.clone();
+            world.set_healing(healing);
+            test(&mut world);
+        }
+    }
+}
+
+/// Sends `streams` beside answered traffic from the node's address. Returns whether the address had
+/// an incident at any reading of the monitor.
+fn raises_incident(world: &mut World, streams: &[Stream], ms: u64) -> bool {
+    let from_node = Stream {
+        egress_ip: None,
+        ..healthy(Peer::Udp(53))
+    };
+    world.streams = [streams, &[from_node]].concat();
+    let mut is_raised = false;
+    for _ in 0..ms / 2_000 {
+        world.advance_ms(2_000);
+        let sources = world.healer.refresh_foreign_sources(&world.node, world.now);
+        is_raised |= sources
+            .iter()
+            .any(|source| source.is_fault || source.lacks_answers);
+    }
+    is_raised
+}
+
+#[test]
+fn unconfirmed_address_has_an_incident_while_two_peers_owe_answers() {
+    for_each_unconfirmed(|world| {
+        let streams = [healthy(Peer::Udp(53)), healthy(Peer::Tcp(443))];
+        assert!(!raises_incident(world, &streams, 10_000));
+        world.misdirected.insert(EGRESS_IP);
+        assert!(!raises_incident(world, &streams[..1], 4_000));
+        assert!(raises_incident(world, &streams, 10_000));
+        assert!(world.misdirected.remove(&EGRESS_IP));
+        assert!(!raises_incident(world, &streams, 10_000));
+    });
+}
+
+#[test]
+fn syslog_and_a_dead_server_raise_no_incident_for_an_unconfirmed_address() {
+    for port in [Peer::Tcp(443), Peer::Udp(53)] {
+        for_each_unconfirmed(|world| {
+            for streams in [
+                &[SYSLOG][..],
+                &[SYSLOG, silent(Peer::Udp(515))],
+                &[SYSLOG, silent(port)],
+                &[SYSLOG, healthy(port)],
+                &[SYSLOG],
+                &[SYSLOG, silent(port)],
+            ] {
+                assert!(!raises_incident(world, streams, 120_000));
+            }
+        });
+    }
+}
+
+#[test]
+fn dead_gateway_raises_no_incident_for_an_unconfirmed_address() {
+    for_each_unconfirmed(|world| {
+        let streams = [healthy(Peer::Udp(53)), healthy(Peer::Tcp(443))];
+        assert!(!raises_incident(world, &streams, 10_000));
+        world.is_uplink_down = true;
+        assert!(!raises_incident(world, &streams[..1], 4_000));
+        assert!(!raises_incident(world, &streams, 120_000));
+        // The clients have backed off, so nothing comes back at first.
+        world.is_uplink_down = false;
+        assert!(!raises_incident(world, &[], 10_000));
+        assert!(!raises_incident(world, &streams, 10_000));
+    });
+}
+
+#[test]
+fn syslog_from_a_vip_causes_one_lookup() {
+    let mut world = new_world();
+    world.assignment = Assignment::Unknown;
+    send(&mut world, &[SYSLOG], 1_800_000);
+    assert_eq!(world.lookups, 1);
 }

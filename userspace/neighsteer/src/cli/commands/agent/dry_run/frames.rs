@@ -36,7 +36,7 @@ pub(super) fn plan(
     if no_evidence.is_none() {
         frames.extend(to_strings([
             "unicast ARP requests or NS to a neighbour that does not answer its traffic, to the MAC that it had before, or to a MAC that routers have missed",
-            "a gratuitous ARP or an unsolicited NA, and requests, for an EgressIP of this node that gets no answers",
+            "a gratuitous ARP or an unsolicited NA, and requests, for an EgressIP that gets no answers, if the API server assigns it to this node",
         ]));
     }
     frames.push("ARP requests or NS to all hosts if a probed MAC does not reply, or a new MAC answers no traffic".to_owned());
