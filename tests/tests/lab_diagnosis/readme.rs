@@ -96,6 +96,8 @@ fn examples_match_the_output_of_a_lab() {
     let output = String::from_utf8(rig.run(&why).stdout).unwrap();
     println!("{command}{}", has_lines(output, &shown).unwrap());
 
+    // With the old MAC gone, the next probe gets a reply.
+    rig.lab.clear_mac_bindings().unwrap();
     let _agent = rig.steering_agent_with(&["--steer", "--http", HTTP]);
     let (command, shown) = example("bpftool");
     let script = command.replace("/sys/fs/bpf", rig.bpffs().to_str().unwrap());

@@ -36,8 +36,13 @@ fn duplicate_address_does_not_affect_other_destinations() {
     });
 
     let failed_step = |address: &str| failing_why_step(&rig, &["tenant-1", address]);
-    // `why` sends an ARP request, and both hosts reply.
-    assert_eq!(failed_step(&duplicate_ip).as_deref(), Some("wire"));
+    // `why` asks only the routers' MAC, so it can neither confirm nor dismiss the incident.
+    let (report, _) = rig.json_and_code(&["why", "tenant-1", &duplicate_ip]);
+    assert_ne!(report["verdict"], "ok", "{report}");
+    assert!(
+        report.to_string().contains("address-disputed is open"),
+        "{report}"
+    );
     assert_eq!(failed_step(&GATEWAY_IPV4.to_string()), None);
 }
 

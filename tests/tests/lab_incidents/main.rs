@@ -20,6 +20,7 @@ mod tables;
 mod verdicts;
 
 use std::{
+    cell::Cell,
     fs::{self, File},
     net::Ipv4Addr,
     process::{Child, Command},
@@ -220,11 +221,14 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     // Apply the repairs that the incidents recommend.
     rig.lab.add_external_host(HOST_IP.into()).unwrap();
     let announcement = [arp_announcement(BRIDGE_MAC, NODE_IPV4)];
+    let marker_id = Cell::new(1);
     wait_for_incidents(&rig, NO_INCIDENTS, || {
         rig.lab
             .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
             .unwrap();
-        // `why` sends a probe, which shows the agent that only one host has the address now.
+        // Without rows, `why` asks all hosts, which shows the agent that only one has the address.
+        rig.lab.clear_mac_bindings().unwrap();
+        faults::wait_for_counter_reading(&rig, marker_id.replace(marker_id.get() + 1));
         rig.run(&["why", "default", &HOST_IP.to_string()]);
     });
 
@@ -367,7 +371,7 @@ fn why_detects_stale_mac_without_agent() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(EXIT_FAULT), "{text}");
     assert!(
-        text.contains("sends to 02:aa:00:00:00:09 (MAC_Binding), but"),
+        text.contains("does not answer at 02:aa:00:00:00:09 (GR_"),
         "{text}"
     );
 }

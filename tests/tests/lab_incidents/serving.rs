@@ -11,8 +11,8 @@ use neighsteer_tests::{
     failovers::{Client, Machine, PACE, Server},
     frames::{arp_announcement, unsolicited_advertisement},
     lab::{
-        AgentProcess, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
-        Network,
+        AgentProcess, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
+        NODE_IPV4, Network,
     },
     responder::{reply, with_responders},
     tools::run_checked,
@@ -107,7 +107,12 @@ fn check_announced_host_that_serves_nothing(flags: &[&str]) {
         no_traffic,
     );
     for vip in vips {
-        assert_why(&rig, vip, EXIT_FAULT, &format!("sent only to {announced}"));
+        assert_why(
+            &rig,
+            vip,
+            EXIT_FAULT,
+            &format!("only {announced} was asked"),
+        );
         for row in rig.lab.mac_bindings(vip).unwrap() {
             assert_eq!(row.mac, announced.to_string(), "{}", row.logical_port);
         }
@@ -151,7 +156,7 @@ fn steering_agent_names_both_macs_and_why_keeps_the_announced_one() {
 }
 
 #[test]
-fn machine_that_takes_the_gateways_address_is_critical_and_why_repairs_once_it_is_gone() {
+fn machine_that_takes_the_gateways_address_is_critical_and_why_names_both_macs_once_it_is_gone() {
     let (rig, _agent) = start(&[]);
     let mut marker = 2;
     for (gateway, remote) in [
@@ -176,11 +181,11 @@ fn machine_that_takes_the_gateways_address_is_critical_and_why_repairs_once_it_i
                     .unwrap();
             });
             assert_alert_fires(&rig, "NeighsteerNextHopFails", "cause='silent-host'");
-            assert_why(&rig, remote, EXIT_FAULT, &format!("sent only to {MAC_B}"));
+            assert_why(&rig, remote, EXIT_FAULT, &format!("only {MAC_B} was asked"));
         })
         .unwrap();
-        rig.run(&["why", "tenant-1", &remote.to_string()]);
-        rig.ping(Network(1), remote);
+        let text = format!("the agent knows {GATEWAY_MAC} for the address too");
+        assert_why(&rig, remote, EXIT_FAULT, &text);
     }
 }
 
@@ -293,7 +298,7 @@ fn check_silent_new_gateway(gateway: IpAddr, remote: &str) {
         &rig,
         remote[0],
         EXIT_FAULT,
-        &format!("sent only to {}", new.mac()),
+        &format!("only {} was asked", new.mac()),
     );
     new.set_hung(false);
     wait_until_served(&clients, &new);

@@ -118,18 +118,24 @@ fn ping_all(rig: &Rig) {
     }
 }
 
+/// Asserts that `why` finds no fault. Its result is unknown if another MAC replies than the one that
+/// it has asked.
+#[track_caller]
+fn assert_why_finds_no_fault(rig: &Rig, address: IpAddr) {
+    let (report, _) = rig.json_and_code(&["why", "tenant-1", &address.to_string()]);
+    let is_explained =
+        report["verdict"] == "unknown" && report.to_string().contains("share the load");
+    assert!(report["verdict"] == "ok" || is_explained, "{report}");
+}
+
 fn check_load_sharing(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
         for _ in 0..4 {
             ping_all(&rig);
-            for address in ADDRESSES.map(|address| address.to_string()) {
-                assert_eq!(
-                    failing_why_step(&rig, &["tenant-1", &address]),
-                    None,
-                    "{address}"
-                );
+            for address in ADDRESSES {
+                assert_why_finds_no_fault(&rig, address);
             }
         }
         for address in ADDRESSES {
@@ -173,7 +179,7 @@ fn check_load_sharing(mode: Mode) {
 }
 
 #[test]
-fn load_sharing_passes_why_when_only_host_has_entry() {
+fn load_sharing_is_no_fault_for_why_when_only_host_has_entry() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     // Seed the host with the second MAC, so that the first reply contradicts its entry.
@@ -184,17 +190,15 @@ fn load_sharing_passes_why_when_only_host_has_entry() {
     let mut ip = rig.lab.node_netns().command("ip");
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
-        assert_eq!(
-            failing_why_step(&rig, &["tenant-1", &HOST_IP.to_string()]),
-            None
-        );
+        assert_why_finds_no_fault(&rig, HOST_IP.into());
     });
 }
 
 #[test]
-fn load_sharing_passes_why_when_most_rows_disagree() {
+fn load_sharing_is_no_fault_for_why_when_most_rows_disagree() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
+    // The virtual MACs of two GLBP forwarders.
+    let macs = [1, 2].map(|last| Mac([0, 7, 0xb4, 0, 1, last]));
     let address = HOST_IP.to_string();
     // Seed the rows so that only tenant-1 matches the first reply.
     for network in rig.lab.networks() {
@@ -205,7 +209,7 @@ fn load_sharing_passes_why_when_most_rows_disagree() {
             .unwrap();
     }
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
-        assert_eq!(failing_why_step(&rig, &["tenant-1", &address]), None);
+        assert_why_finds_no_fault(&rig, HOST_IP.into());
     });
 }
 
@@ -229,8 +233,11 @@ fn duplicate_replies_report_both_hosts() {
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*message));
         provoke_incidents(&rig, expected, no_traffic);
         for address in ADDRESSES.map(|address| address.to_string()) {
-            let failed_step = failing_why_step(&rig, &["tenant-1", &address]);
-            assert_eq!(failed_step.as_deref(), Some("wire"));
+            // `why` does not ask the second host, so it relies on the incident.
+            let output = rig.run(&["why", "tenant-1", &address]);
+            let text = String::from_utf8(output.stdout).unwrap();
+            assert!(!output.status.success(), "{text}");
+            assert!(text.contains(&message), "{text}");
         }
     }
 }

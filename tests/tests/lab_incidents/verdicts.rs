@@ -2,6 +2,7 @@
 //! conclusion as the agent.
 
 use std::{
+    cell::Cell,
     net::Ipv6Addr,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -28,7 +29,7 @@ use crate::{
 };
 
 #[test]
-fn gateway_dispute_stays_open_until_why_confirms_repair() {
+fn gateway_dispute_stays_open_until_a_broadcast_confirms_repair() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let gateway = GATEWAY_IPV4.to_string();
     let host = rig.lab.add_peer_node(1).unwrap();
@@ -73,9 +74,13 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     // The host gives the address up silently, so the incident stays open for now.
     change_address("del");
     assert_eq!(open_incidents(&rig), expected);
+    let marker_id = Cell::new(36);
     wait_for_incidents(&rig, NO_INCIDENTS, || {
-        // The probe sent by `why` shows the agent that only one host still answers.
-        rig.run(&["why", "tenant-1", &gateway]);
+        // A router without a row asks all hosts, which shows the agent that only one still answers.
+        rig.lab.clear_mac_bindings().unwrap();
+        rig.lab.node_netns().ip("neigh flush dev br-ex\n").unwrap();
+        wait_for_counter_reading(&rig, marker_id.replace(marker_id.get() + 1));
+        ping();
     });
 }
 

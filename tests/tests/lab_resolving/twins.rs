@@ -401,16 +401,16 @@ fn diagnoses_match_ping_results() {
     assert!(passed >= 2 && failed >= 1, "{report}");
 }
 
-/// Only the node's kernel still has the gateway's old MAC cached. `why` probes that MAC and gets no
-/// reply, which must not raise an incident.
+/// Only the node's kernel still has the gateway's old MAC cached. `why` reports that, and no
+/// incident may follow from it.
 #[test]
-fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
+fn blocked_connections_raise_no_incident_if_only_the_host_has_an_old_mac() {
     let history = "agent start; send gateway6 h1 unicast-request; move gateway6 h2; \
                    send gateway6 h2 no-override; \
                    age gateway6 0-3; ping gateway6 3; connect gateway6 1 5; ping gateway6 0-3";
     let mut node = Node::start(OvnVersion::newest(), Mode::Observe).unwrap();
     let report = diagnose(&mut node, &history.parse().unwrap()).unwrap();
     let [passed, failed, inconclusive] = report.why_runs_by_exit_code;
-    assert_eq!(passed, 2, "{report}");
-    assert_eq!(failed + inconclusive, 0, "{report}");
+    assert_eq!(report.false_diagnoses, []);
+    assert_eq!([passed, failed, inconclusive], [1, 1, 0], "{report}");
 }

@@ -94,7 +94,7 @@ pub(super) fn with_duplicate_address(
     for (host, _) in hosts {
         host.ip(&format!("link del {HOST_INTERFACE}\n"))?;
     }
-    // Trigger a probe so that each agent sees that the conflict is resolved.
+    // No router has a row, so `why` asks all hosts, and each agent sees that the conflict is resolved.
     for node in &context.cluster.nodes {
         context.run_on_node(node, &format!("why default {DUPLICATE_IP}"))?;
     }

@@ -11,7 +11,7 @@ use neighsteer_tests::{
 use super::{add_flow, expect_output, expect_reachable, run_why, run_with_args, start_node};
 
 #[test]
-fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
+fn stale_localnet_fdb_entry_is_reported() {
     let mut rig = start_node();
     let localnet_port = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
     let default_port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
@@ -37,7 +37,6 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     run_with_args(pod.command("ip"), "link set eth0 up");
     let machine = rig.lab.add_peer_node(1).unwrap();
     let mac = machine.mac();
-    let uplink = rig.lab.uplink();
     // Sent from the localnet port, this frame makes the FDB place the machine there, as if it were
     // a VM that has since migrated away.
     let stale_frame = [broadcast_arp_request(
@@ -47,18 +46,18 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     )];
 
     for address in machine.addresses().map(|address| address.to_string()) {
-        let stale_message = format!(
-            "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet_port}"
-        );
-        let repair_message =
-            format!("moved the FDB entry of {mac} from {localnet_port} to {uplink}");
-        expect_output(EXIT_FAULT, &[&stale_message, &repair_message], || {
+        let stale_message = format!("the FDB has that MAC on {localnet_port}");
+        expect_output(EXIT_FAULT, &[&stale_message], || {
             expect_reachable(&rig, Network::DEFAULT, &address);
             rig.lab
                 .send(&pod, "eth0", &stale_frame, Duration::ZERO)
                 .unwrap();
             run_why(&rig, &format!("default {address}"))
         });
+        // The machine sends a frame, as the advice says.
+        rig.lab
+            .send(machine.namespace(), "eth0", &stale_frame, Duration::ZERO)
+            .unwrap();
         expect_reachable(&rig, Network::DEFAULT, &address);
         expect_output(EXIT_OK, &["nothing is wrong"], || {
             run_why(&rig, &format!("default {address}"))

@@ -3,7 +3,6 @@
 
 use std::net::Ipv4Addr;
 
-use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     chart::Pod,
     exit_code::{EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
@@ -12,8 +11,8 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MAC_A, MAC_B, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
-    run_why, run_with_args, start_node, with_replying_host, with_vlan_tag,
+    MAC_A, MAC_B, add_flow, expect_output, expect_unreachable, expect_why, nbctl, run_why,
+    run_with_args, start_node, with_replying_host, with_vlan_tag,
 };
 use crate::rig::now_ms;
 
@@ -53,38 +52,12 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     // announcement.
     for second in [reply(MAC_B), arp_announcement(MAC_B, HOST)] {
         with_replying_host(&rig, HOST, UNTAGGED, &[reply(MAC_A), second], || {
-            expect_why(
-                &rig,
-                "tenant-1 172.18.0.9",
-                EXIT_FAULT,
-                &["2 hosts answer for 172.18.0.9"],
-            );
+            expect_output(EXIT_FAULT, &["2 hosts answer for 172.18.0.9"], || {
+                // All hosts are asked only while no router has a row.
+                rig.lab.clear_mac_bindings().unwrap();
+                run_why(&rig, "tenant-1 172.18.0.9")
+            });
         });
-    }
-
-    let mut peer = rig.lab.add_peer_node(1).unwrap();
-    let mut mac_suffix = 0;
-    for address in peer.addresses() {
-        let address = address.to_string();
-        let expected = [
-            "WRONG    binding",
-            "the probe has corrected the row",
-            "probe has changed the binding of",
-        ];
-        expect_output(EXIT_FAULT, &expected, || {
-            // Change the host's MAC without announcing it.
-            expect_reachable(&rig, Network(1), &address);
-            mac_suffix += 1;
-            peer.set_mac(Mac([0x52, 0, 0, 0, 1, mac_suffix])).unwrap();
-            run_why(&rig, &format!("tenant-1 {address}"))
-        });
-        expect_why(
-            &rig,
-            &format!("tenant-1 {address}"),
-            EXIT_OK,
-            &["nothing is wrong"],
-        );
-        expect_reachable(&rig, Network(1), &address);
     }
 }
 
@@ -214,7 +187,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         &rig,
         "tenant-1 172.18.0.9",
         EXIT_FAULT,
-        &["to do: run the agent with --heal"],
+        &[&format!("does not answer at {MAC_B}"), "no agent runs"],
     );
 
     // The cable is unplugged.

@@ -7,8 +7,6 @@ use std::io;
 const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
 /// `NLM_F_ROOT | NLM_F_MATCH`.
 const DUMP: u16 = 0x100 | 0x200;
-/// `NLM_F_REPLACE`.
-const REPLACE: u16 = 0x100;
 /// Length of `struct nlmsghdr`.
 const HEADER_LEN: usize = 16;
 /// Length of `struct nlattr`.
@@ -47,12 +45,6 @@ impl Request {
     /// Requests every object that matches.
     pub(super) fn dump(mut self) -> Self {
         self.flags |= DUMP;
-        self
-    }
-
-    /// Replaces an existing object, without creating it if it is missing.
-    pub(super) fn replace(mut self) -> Self {
-        self.flags |= REPLACE;
         self
     }
 

@@ -19,7 +19,7 @@ mod watch;
 pub(crate) use ethtool::rx_vlan_offload;
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable, carrier, vlans};
-pub use neighbour::{all_neighbours, neighbours, replace_neighbour};
+pub use neighbour::{all_neighbours, neighbours};
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
 pub use route::route_to;
 pub use watch::LinkWatch;

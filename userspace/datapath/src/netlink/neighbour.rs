@@ -1,4 +1,4 @@
-//! Reads and updates the kernel's neighbour (ARP/NDP) table over rtnetlink.
+//! Reads the kernel's neighbour (ARP/NDP) table over rtnetlink.
 
 use std::{collections::BTreeMap, io, net::IpAddr};
 
@@ -54,23 +54,6 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
 /// If the interface does not exist or the netlink dump fails.
 pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     neighbours_in_states(interface, IN_USE | STALE)
-}
-
-/// Changes the MAC of an existing entry and marks it STALE, so that the kernel revalidates it on
-/// next use.
-///
-/// # Errors
-/// If there is no such interface or entry, or the process lacks the capability `NET_ADMIN`.
-pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Result<()> {
-    let (family, address) = encode_address(address);
-    let index = if_nametoindex(interface)?.to_ne_bytes();
-    // The header is `struct ndmsg`: padded family, interface index, state, flags and type.
-    let request = Request::new(NEW_NEIGHBOUR)
-        .replace()
-        .header(&[&[family, 0, 0, 0], &index, &STALE.to_ne_bytes(), &[0; 2]])
-        .attribute(DESTINATION, &address)
-        .attribute(LINK_ADDRESS, &mac.0);
-    query(SockProtocol::NetlinkRoute, &request).map(drop)
 }
 
 pub(super) fn neighbours_in_states(

@@ -233,10 +233,10 @@ impl OpenRequests {
 }
 
 /// Counts requests and replies for one address during a `why` probe, which works without an agent.
-/// The counts cover the whole probe, because a reply may arrive after the next request is sent.
 #[derive(Debug, Default)]
 pub struct ProbeReplies {
-    /// The number of requests sent on the uplink, including any from the routers or the host.
+    /// The number of broadcast requests on the uplink since the last unanswered one of the probe,
+    /// including any from the routers or the host.
     pub requests: usize,
     /// Whether a frame arrived that a router would learn the address from.
     pub is_resolved: bool,
@@ -266,10 +266,10 @@ impl ProbeReplies {
         self.replies.keys().map(|(mac, _)| *mac).collect()
     }
 
-    /// Returns replies minus requests. To exclude copies, each MAC is only counted on the interface
-    /// that received the most replies from it.
+    /// Whether several MACs have replied, with more replies than requests. To exclude copies, each
+    /// MAC is only counted on the interface that received the most replies from it.
     #[must_use]
-    pub fn surplus(&self) -> isize {
+    pub fn is_duplicate(&self) -> bool {
         let replies_from = |mac: &Mac| {
             self.replies
                 .range((*mac, 0)..=(*mac, usize::MAX))
@@ -277,13 +277,6 @@ impl ProbeReplies {
                 .max()
         };
         let replies: usize = self.repliers().iter().filter_map(replies_from).sum();
-        replies.cast_signed() - self.requests.cast_signed()
-    }
-
-    /// Whether several MACs have replied, with at least two more replies than requests. A single
-    /// surplus reply may be for a request from before the probe.
-    #[must_use]
-    pub fn is_duplicate(&self) -> bool {
-        self.repliers().len() > 1 && self.surplus() > 1
+        self.repliers().len() > 1 && replies > self.requests
     }
 }

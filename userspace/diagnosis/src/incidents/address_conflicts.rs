@@ -187,17 +187,16 @@ impl Inspection<'_> {
         let advice = match kind {
             Some(DisputeKind::Flapping) => format!(
                 "this looks like a flapping failover: read the logs of keepalived, MetalLB or \
-                 whatever moves the address on these hosts; `neighsteer why NETWORK {address}` \
-                 shows whether several reply at once"
+                 whatever moves the address on these hosts; `neighsteer neighbors {address}` shows \
+                 what each of them has sent"
             ),
             Some(_) => format!(
-                "{}; after the repair, `neighsteer why NETWORK {address}` verifies the fix and \
-                 ends this incident",
+                "{}; this incident ends at most 5 minutes after the repair",
                 advice::for_dispute(address, &macs, proxy)
             ),
             None => format!(
-                "`neighsteer why NETWORK {address}` shows whether several hosts reply at once; \
-                 if only one does, a failover is flapping"
+                "look up these MACs in the switch: several hosts have {address}, or a failover \
+                 is flapping"
             ),
         };
 

@@ -335,8 +335,7 @@ impl Inspection<'_> {
             .and_then(|mirror| mirror.skip_reason(address, self.now));
         let routers_learn_from_requests = self.gateway.learns_from_requests_of(address);
         let manual_fix = format!(
-            "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host \
-             announce its address ({}); --heal repairs the paths that are in use",
+            "have the host announce its address ({}); --heal repairs the paths that are in use",
             advice::announce_to_routers_command(address, routers_learn_from_requests)
         );
         if skip_reason == Some(Skip::BadMac) {

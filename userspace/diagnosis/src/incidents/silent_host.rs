@@ -445,9 +445,8 @@ impl Inspection<'_> {
                 format!("if {mac} is not the address's new MAC, {effect}"),
                 format!(
                     "look up {mac} in the switch: another host, or a switch that tracks devices, \
-                     may send requests with the address {address}; if {mac} does not reply, \
-                     `neighsteer why NETWORK {destination}` corrects the routers; otherwise \
-                     remove the address from that host, and announce it from its holder"
+                     may send requests with the address {address}; remove the address from that \
+                     host, and announce it from its holder"
                 ),
             )
         } else {
@@ -456,7 +455,7 @@ impl Inspection<'_> {
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \
-                     {protocol} is answered, and with which MAC; a host with a new MAC should \
+                     {protocol} is answered at that MAC; a host with a new MAC should \
                      send {announcement}, unless the agent runs with --heal; {caveat}"
                 ),
             )

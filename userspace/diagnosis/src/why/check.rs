@@ -52,7 +52,7 @@ pub enum Part {
     Answer,
     /// An open incident that affects the network.
     Incident,
-    /// Side effects of the probe on rows and FDB entries.
+    /// What the probe has changed in rows and FDB entries, and whom it has not asked.
     Probe,
 }
 

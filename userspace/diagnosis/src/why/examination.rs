@@ -4,14 +4,11 @@
 //! The *router* is the gateway router being checked. The *source* is the one that receives steered
 //! replies, and whose bindings are mirrored to the others.
 
-use std::sync::Arc;
-
 use neighsteer_common::ids::Mac;
 use neighsteer_contract::why::Outcome;
 
 use super::{
-    Agent, Check, Egress, Evidence, OnWire, Part, RowChange, StaticBinding, Steering, changes_note,
-    comma_separated,
+    Agent, Check, Egress, Evidence, OnWire, Part, StaticBinding, Steering, comma_separated,
 };
 use crate::audit::{FollowerNoFlood, TrafficKind};
 
@@ -37,6 +34,13 @@ impl Evidence<'_> {
             if has_failed {
                 break;
             }
+        }
+
+        // The agent may know which of the MACs is the stale one.
+        if matches!(&self.wire, OnWire::Unresolved { check, .. } if check.outcome == Outcome::Wrong)
+        {
+            let binding = self.check_binding();
+            checks.extend((binding.outcome == Outcome::Wrong).then_some(binding));
         }
 
         // No-flood flags can cause a stale row, which stops the checks early, so make sure they are
@@ -313,8 +317,8 @@ impl Evidence<'_> {
         }
 
         let replies_reach = match self.wire {
-            OnWire::NotProbed { .. } => "a reply would reach",
-            _ => "its replies reach",
+            OnWire::Probed(_) => "its replies reach",
+            _ => "a reply would reach",
         };
         // Describe a working path. Doubtful and broken paths return early.
         let description = match reply.steering {
@@ -450,27 +454,26 @@ impl Evidence<'_> {
         )))
     }
 
-    /// Describes any rows or FDB entry that the probe reply created or changed.
+    /// Describes what the reply has changed in the rows of the router and the source, and in the
+    /// FDB.
     fn probe_changes_note(&self) -> Option<Check> {
-        let macs_by_router = [
-            (&self.router, self.before[ROUTER], self.after[ROUTER]),
-            (
-                &self.group.source.name,
-                self.before[SOURCE],
-                self.after[SOURCE],
-            ),
-        ];
-        let changes = macs_by_router
-            .into_iter()
-            .filter_map(|(router, old, after)| {
-                if old == after || after != self.actual_mac() {
-                    return None;
-                }
-                let new = after?;
-                let router = Arc::clone(router);
-                Some(RowChange { router, old, new })
-            });
-        let changes: Vec<_> = changes.chain(self.changed_rows.iter().cloned()).collect();
-        changes_note(&changes, self.describe_fdb_move())
+        let routers = [&self.router, &self.group.source.name];
+        let macs = self.before.into_iter().zip(self.after);
+        let rows = macs.zip(routers).filter_map(|((before, after), router)| {
+            let new = after.filter(|mac| Some(*mac) == self.actual_mac())?;
+            match before {
+                None => Some(format!("created the binding of {router}")),
+                Some(old) if old == new => None,
+                Some(old) => Some(format!(
+                    "changed the binding of {router} from {old} to {new}"
+                )),
+            }
+        });
+        let mut changes: Vec<_> = rows.chain(self.describe_fdb_move()).collect();
+        // The router may be the source.
+        changes.dedup();
+        let changes = changes.join(", and ");
+        let found = format!("the reply to this command's probe has {changes}");
+        (!changes.is_empty()).then(|| Part::Probe.note(found))
     }
 }

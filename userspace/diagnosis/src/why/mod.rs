@@ -11,7 +11,7 @@ mod host_route;
 mod neighbor;
 mod next_hops;
 mod open_incidents;
-mod probe_effects;
+mod probe_rules;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -27,5 +27,5 @@ pub use self::{
     neighbor::check_answers,
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},
-    probe_effects::{RouterMacs, RowChange, changes_note, restored_note, unicast_only},
+    probe_rules::{KnownMacs, Recipient, SeenByAgent},
 };

@@ -8,13 +8,13 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_contract::neighbors::Record;
+use neighsteer_contract::{neighbors::Record, why::Outcome};
 use neighsteer_ovn::model::{
     gateway::{FrameKind, Gateway, Learning, ReceivedFrame, Rejection},
     topology::BridgeGroup,
 };
 
-use super::{Check, Part, RowChange, comma_separated};
+use super::{Check, Part, comma_separated};
 use crate::audit::FollowerNoFlood;
 
 /// The rows, traces and probe replies that `why` has collected for one neighbour.
@@ -42,8 +42,6 @@ pub struct Evidence<'a> {
     pub after: [Option<Mac>; 2],
     /// How many of the bridge's routers had the neighbour's current MAC before the probe.
     pub routers_with_current_mac: usize,
-    /// Rows created or changed by the probe, across all routers on the bridge.
-    pub changed_rows: Vec<RowChange>,
     /// Redirects that apply to the router's packets, from old MAC to new MAC.
     pub redirected: BTreeMap<Mac, Mac>,
     /// The port on which the bridge has learnt the neighbour's MAC.
@@ -91,6 +89,13 @@ pub enum Agent {
 pub enum OnWire {
     /// A probe was sent, and these frames claimed the neighbour's address.
     Probed(Vec<ReceivedFrame>),
+    /// The MAC in use is silent, or several are in use, and it is not safe to ask all hosts.
+    Unresolved {
+        /// The finding.
+        check: Check,
+        /// The MAC the agent last saw for this neighbour.
+        mac: Option<Mac>,
+    },
     /// The uplink has no carrier.
     LinkDown,
     /// No probe reached the wire.
@@ -193,7 +198,19 @@ impl OnWire {
                 .min_by_key(|frame| frame.form != FrameKind::Reply)
                 .map(|frame| frame.mac),
             Self::LinkDown => None,
-            Self::NotProbed { mac, .. } => *mac,
+            Self::NotProbed { mac, .. } | Self::Unresolved { mac, .. } => *mac,
+        }
+    }
+
+    /// Whether requests were sent, and got no reply.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        match self {
+            Self::Probed(frames) => frames.is_empty(),
+            Self::Unresolved { check, .. } => {
+                check.part == Part::Wire && check.outcome == Outcome::Wrong
+            }
+            Self::LinkDown | Self::NotProbed { .. } => false,
         }
     }
 
@@ -202,6 +219,7 @@ impl OnWire {
     pub fn check(&self, group: &BridgeGroup, gateway: &Gateway, ip: IpAddr) -> Check {
         let frames = match self {
             Self::Probed(frames) => frames,
+            Self::Unresolved { check, .. } => return check.clone(),
             Self::LinkDown => {
                 let description = match group.uplink_path {
                     Some(_) => format!("the uplink has no carrier: {}", group.describe_uplink()),

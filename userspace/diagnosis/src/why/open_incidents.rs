@@ -24,6 +24,8 @@ pub struct Hop {
     pub mac: Option<Mac>,
     /// Whether the neighbour replied to the probe.
     pub has_replied: bool,
+    /// Whether the probe went to one MAC only, and so cannot show a second host.
+    pub is_unicast_probe: bool,
     /// Whether the router has a learnt or static binding for the neighbour.
     pub has_binding: bool,
 }
@@ -153,6 +155,15 @@ impl CheckedPath<'_> {
         };
 
         let what = &issue.what;
+        if cause == Cause::AddressDisputed
+            && !affects_path
+            && let Some(hop) = hop.filter(|hop| hop.is_unicast_probe)
+        {
+            return Some(Part::Incident.unknown(
+                format!("{cause} is open, and it is not checked whether it is repaired: {what}"),
+                advice(incident, hop.address),
+            ));
+        }
         if !affects_path {
             if is_related || hop.is_some() || mentions_address(self.address) {
                 return Some(Part::Incident.note(format!("{cause} is open: {what}")));

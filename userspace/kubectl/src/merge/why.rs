@@ -177,7 +177,9 @@ fn conclusion(
     Some(match (passed, failed) {
         (0, 0) => return None,
         (_, 0) if part == PROBE_STEP => {
-            format!("{passes}: look at {node}, its cable and its switch port")
+            format!(
+                "{passes}: look at {node}, its cable and its switch port, and at the MAC that it has for the address"
+            )
         }
         (_, 0) => format!("{passes}: of the checked nodes, only {node} is affected"),
         (0, _) => format!("{also_fails}: the fault is not limited to {node}"),

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either
 /// arrives.
-pub(super) fn termination() -> anyhow::Result<impl Future<Output = ()>> {
+fn termination() -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot catch SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot catch SIGINT")?;
     Ok(async move {

@@ -47,7 +47,6 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         static_binding: None,
         before: [None, Some(CURRENT_MAC)],
         shared: None,
-        changed_rows: Vec::new(),
         after: [None, Some(CURRENT_MAC)],
         redirected: [].into(),
         port: Some(Arc::clone(uplink)),

@@ -28,6 +28,7 @@ fn checks_by_scenario(incident: Value, address: &str) -> [Vec<Check>; 3] {
             address,
             mac: Some(CURRENT_MAC),
             has_replied,
+            is_unicast_probe: has_binding,
             has_binding,
         }];
         let path = CheckedPath {
@@ -55,6 +56,15 @@ fn advice_never_suggests_rerunning_why() {
         assert!(advice.contains(IPV4) && !advice.contains("why"), "{advice}");
         assert!(!advice.contains("firewall"), "{advice}");
     }
+}
+
+#[test]
+fn only_a_broadcast_shows_that_a_dispute_is_over() {
+    let figures = json!({"is_past": true});
+    let incident = json!({"cause": "address-disputed", "subject": IPV4, "figures": figures});
+    let [_, broadcast, unicast] = checks_by_scenario(incident, IPV4);
+    assert_eq!(verdict(&broadcast), Outcome::Ok);
+    assert_eq!(verdict(&unicast), Outcome::Unknown);
 }
 
 #[test]

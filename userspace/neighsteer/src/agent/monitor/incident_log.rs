@@ -59,10 +59,7 @@ fn format_incident(incident: &Incident) -> String {
 /// example, an address dispute closes when its evidence expires.
 fn uncertain_end_message(incident: &Incident) -> Option<&'static str> {
     if incident.cause() == Cause::AddressDisputed {
-        Some(
-            "the conflict is no longer visible, but the hosts may just be quiet; `neighsteer why` checks how \
-             many hosts answer",
-        )
+        Some("the conflict is no longer visible, but the hosts may just be quiet")
     } else {
         None
     }

@@ -4,13 +4,14 @@
 use std::net::IpAddr;
 
 use neighsteer_common::ids::Mac;
-use neighsteer_diagnosis::why::{Check, OnWire, Part, changes_note};
+use neighsteer_contract::why::Outcome;
+use neighsteer_diagnosis::why::{Check, OnWire, Part};
 use neighsteer_ovn::{
     healing::{Assignment, SilentEgressIp},
     model::gateway::{FrameKind, Gateway, Role},
 };
 
-use super::{examiner::Examiner, lock};
+use super::examiner::Examiner;
 use crate::agent::{
     api::{agent_status::AgentStatus, socket::Command},
     healing::State,
@@ -36,27 +37,31 @@ pub(super) async fn probe(examiner: &Examiner<'_>, address: IpAddr) -> anyhow::R
         return Ok(Vec::new());
     }
 
-    let _lock = lock::acquire(address).await?;
     let examiner = Examiner {
         gateway,
         ..*examiner
     };
     let result = examiner.probe_if_allowed(address, None).await?;
     let OnWire::Probed(frames) = &result.wire else {
-        return Ok(vec![result.wire.check(group, gateway, address)]);
+        let mut check = result.wire.check(group, gateway, address);
+        // No other host should answer, but those that were not asked might.
+        if result.wire.is_silent() {
+            check.outcome = Outcome::Unknown;
+        }
+        return Ok(vec![check]);
     };
     let other = frames
         .iter()
         .find(|frame| frame.form == FrameKind::Reply && frame.mac != group.bridge_mac);
-    let mut checks = vec![match other.map(|frame| frame.mac) {
-        Some(mac) => Part::Wire.failed(
+    let check = match (other.map(|frame| frame.mac), result.unasked_hosts) {
+        (Some(mac), _) => Part::Wire.failed(
             format!("{address} is an address of this node, but {mac} answers for it too"),
             other_host_advice(mac),
         ),
-        None => Part::Wire.ok(format!("no other host answers for {address}")),
-    }];
-    checks.extend(changes_note(&examiner.changed_rows(&result).await?, None));
-    Ok(checks)
+        (None, Some(unasked_hosts)) => unasked_hosts,
+        (None, None) => Part::Wire.ok(format!("no other host answers for {address}")),
+    };
+    Ok(vec![check])
 }
 
 fn other_host_advice(mac: Mac) -> String {

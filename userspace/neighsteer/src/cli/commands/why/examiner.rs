@@ -12,10 +12,7 @@ use neighsteer_contract::why::Outcome;
 use neighsteer_diagnosis::{
     audit::{FollowerNoFlood, PortNames},
     evidence::BindingTable,
-    why::{
-        Check, Egress, Evidence, OnWire, Part, ReplyPath, RouterMacs, StaticBinding, Steering,
-        verdict,
-    },
+    why::{Check, Egress, Evidence, OnWire, Part, ReplyPath, StaticBinding, Steering, verdict},
 };
 use neighsteer_openflow::unixctl::FdbEntry;
 use neighsteer_ovn::{
@@ -25,7 +22,7 @@ use neighsteer_ovn::{
         topology::{BridgeGroup, GatewayRouter},
     },
 };
-use tokio::{sync::Mutex, time::sleep};
+use tokio::time::sleep;
 
 use super::{
     frames::{Frames, fdb_port, match_same_flows},
@@ -33,6 +30,7 @@ use super::{
     record::REMOTE_ADDRESSES,
     running,
     trace::{Trace, Tracer, port_name, steering},
+    wire::ProbeResult,
 };
 use crate::{
     agent::{api::socket::Command, model::Model},
@@ -45,7 +43,7 @@ use crate::{
 const MAX_LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long to wait for the `MAC_Binding` row to appear after a probe reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The traces of the frames between a router and its neighbour.
 struct PathTraces {
@@ -68,9 +66,6 @@ pub(super) struct Examiner<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
     pub(super) router: &'a GatewayRouter,
-    /// Held while probing, so that a signal cannot end the command before it has restored the
-    /// routers' original MAC.
-    pub(super) shutdown_lock: &'a Mutex<()>,
 }
 
 fn has_static_fdb_entry(fdb: &[FdbEntry], mac: Mac) -> bool {
@@ -84,7 +79,7 @@ impl<'a> Examiner<'a> {
         &self,
         neighbour: IpAddr,
         source_ip: Option<IpAddr>,
-    ) -> anyhow::Result<(OnWire, Vec<Check>)> {
+    ) -> anyhow::Result<(ProbeResult, Vec<Check>)> {
         let group = self.group;
         let gateway = self.gateway;
         let router = self.router;
@@ -124,11 +119,6 @@ impl<'a> Examiner<'a> {
             OnWire::Probed(_) => fdb_port_before,
             _ => None,
         };
-        let RouterMacs(macs_by_router) = &probe_result.rows_before;
-        let routers_with_mac = macs_by_router
-            .values()
-            .filter(|bound| Some(**bound) == mac)
-            .count();
         // The results of the traces, and the rows after the probe, are filled in below.
         let mut evidence = Evidence {
             group,
@@ -141,8 +131,7 @@ impl<'a> Examiner<'a> {
             before: macs_before,
             shared: shared_lookup_mac,
             after: macs_before,
-            routers_with_current_mac: routers_with_mac,
-            changed_rows: Vec::new(),
+            routers_with_current_mac: probe_result.routers_with_mac,
             redirected: mac_rewrites,
             port: frames.port.map(to_port_name),
             egress: Egress::default(),
@@ -171,7 +160,7 @@ impl<'a> Examiner<'a> {
         let traces = match trace_result {
             Err(error) if error.is::<NotTraced>() => {
                 let checks = self.checks_without_traces(&evidence);
-                return Ok((evidence.wire, checks));
+                return Ok((probe_result, checks));
             }
             trace_result => trace_result?,
         };
@@ -180,9 +169,7 @@ impl<'a> Examiner<'a> {
         evidence.no_flood = self.blocking_no_flood_flags(evidence.reply).await;
 
         self.wait_for_learning(&mut evidence).await?;
-        evidence.changed_rows = self.changed_rows(&probe_result).await?;
-        let checks = probe_result.amend_checks(evidence.checks());
-        Ok((evidence.wire, checks))
+        Ok((probe_result, evidence.checks()))
     }
 
     /// Traces an outgoing packet, the neighbour's reply and, if needed, the router's request.

@@ -8,8 +8,6 @@ mod egress_ips;
 mod examiner;
 mod frames;
 mod host;
-mod host_entry;
-mod lock;
 mod node_checks;
 mod probe;
 mod question;
@@ -27,17 +25,13 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use neighsteer_contract::why::{Outcome, Why};
 use neighsteer_diagnosis::why::{
-    Check, CheckedPath, Hop, OnWire, Part, changes_note, check_answers, check_route,
-    explain_dead_next_hop, verdict,
+    Check, CheckedPath, Hop, OnWire, Part, check_answers, check_route, explain_dead_next_hop,
+    verdict,
 };
 use neighsteer_ovn::model::gateway::{Gateway, Path, network_name};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::Mutex,
-};
 
 use self::{examiner::Examiner, question::Query};
 use crate::{
@@ -46,19 +40,18 @@ use crate::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
         output::{Finding, print::Output},
-        signals,
     },
 };
 
 /// The flags of `neighsteer why`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Like arping and ndisc6, this command probes the neighbour. It sends up to three requests from the \
-node's address, which requires the NET_RAW capability. If the reply's MAC differs from the \
-router's binding, it sends up to seven more to detect load sharing. If several MACs reply, the \
-routers get the one that was announced last, or else the host's. It also probes an EgressIP or \
-VIP of this node, to find another host that has it. The output lists each row that the probe \
-changed. With --passive or --from, nothing is sent.
+This command probes the neighbour from the node's address, which requires the NET_RAW capability. \
+A reply changes the routers' rows and the host's neighbour entry, so it asks only the MAC that they \
+have, and sends nothing if they disagree. It asks all hosts only if they have no MAC, or if that \
+MAC is silent and the running agent knows no other and sees no answered traffic. It also probes an \
+EgressIP or VIP of this node, to find another host that has it. With --passive or --from, nothing \
+is sent.
 
 The exit code is 0 if every check passed, 1 if a check failed, and 2 if a check was inconclusive. \
 Skipping the probe with --passive does not affect the exit code.
@@ -98,23 +91,8 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let caveat =
         "a bundle cannot show whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, &args.connection, &args.state, caveat, output)?;
-    let termination = signals::termination()?;
-    let shutdown_lock = Mutex::new(());
-    let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    // Let a running probe finish. Interrupting it could leave the routers pointing at a second
-    // host's MAC.
-    let interrupted = async {
-        tokio::select! {
-            () = termination => {}
-            _ = hangup.recv() => {}
-        }
-        shutdown_lock.lock().await
-    };
-    let (report, neighbours) = tokio::select! {
-        result = examine(&args.query, &source, &shutdown_lock) => result?,
-        _ = interrupted => bail!("the checks were interrupted by a signal"),
-    };
-    output.report(&report.json(), |output| report.print(&neighbours, output))?;
+    let (report, hops) = examine(&args.query, &source).await?;
+    output.report(&report.json(), |output| report.print(&hops, output))?;
     // With `--passive` the user chose not to probe, so an unknown wire state is not an error.
     let is_passive = args.query.passive || source.bundle().is_some();
     let is_skipped_probe = |step: &Check| is_passive && step.part == Part::Wire;
@@ -147,18 +125,14 @@ pub(crate) fn run_passive(
         is_http_request: true,
     };
     Box::pin(async move {
-        let (report, _) = examine(&query, &source, &Mutex::new(())).await?;
+        let (report, _) = examine(&query, &source).await?;
         Ok(serde_json::to_value(report.json())?)
     })
 }
 
-/// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its
-/// next hops, or the address itself if it is on-link.
-async fn examine(
-    query: &Query,
-    source: &Source,
-    shutdown_lock: &Mutex<()>,
-) -> anyhow::Result<(Report, Vec<IpAddr>)> {
+/// Runs the checks up to the first failure. Returns the report, and the checked neighbours: the
+/// route's next hops, or the address itself if it is on-link.
+async fn examine(query: &Query, source: &Source) -> anyhow::Result<(Report, Vec<Hop>)> {
     let address = query.address;
     let is_special_address =
         address.is_loopback() || address.is_multicast() || address.is_unspecified();
@@ -195,7 +169,6 @@ async fn examine(
         group,
         gateway,
         router,
-        shutdown_lock,
     };
 
     let route = check_route(
@@ -224,39 +197,33 @@ async fn examine(
     // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
     for &neighbour in &route.neighbors {
-        // Keep other `why` processes from probing this neighbour at the same time.
-        let _neighbour_lock = if query.passive || source.bundle().is_some() {
-            None
-        } else {
-            Some(lock::acquire(neighbour).await?)
-        };
-        let wire = if route.is_by_host {
-            // The host routes these packets, so the router's binding and flows don't matter.
+        let (probe, checks) = if route.is_by_host {
+            // The host routes these packets, so the routers' bindings and flows don't matter.
             let bound_mac = None;
-            let probe_result = examiner.probe_if_allowed(neighbour, bound_mac).await?;
-            let mut checks = vec![probe_result.wire.check(group, gateway, neighbour)];
-            checks.extend(changes_note(
-                &examiner.changed_rows(&probe_result).await?,
-                None,
-            ));
-            steps.extend(probe_result.amend_checks(checks));
-            probe_result.wire
+            let probe = examiner.probe_if_allowed(neighbour, bound_mac).await?;
+            let mut check = probe.wire.check(group, gateway, neighbour);
+            if check.part == Part::Binding {
+                check.outcome = Outcome::Unknown;
+            }
+            (probe, vec![check])
         } else {
-            let (wire, mut checks) = examiner.examine(neighbour, snat_address).await?;
+            let (probe, mut checks) = examiner.examine(neighbour, snat_address).await?;
             node_checks::add_node_faults(&examiner, neighbour, &mut checks).await?;
-            steps.extend(checks);
-            wire
+            (probe, checks)
         };
+        let is_unicast_probe = probe.unasked_hosts.is_some();
+        steps.extend(checks.into_iter().chain(probe.unasked_hosts));
+        let wire = probe.wire;
         let mac = wire.mac(gateway);
         hops.push(Hop {
             address: neighbour,
             mac,
             has_replied: mac.is_some() && matches!(wire, OnWire::Probed(_)),
+            is_unicast_probe,
             has_binding: !route.is_by_host && examiner.has_binding(neighbour).await?,
         });
         if verdict(&steps) == Outcome::Wrong {
-            let is_unanswered = matches!(&wire, OnWire::Probed(replies) if replies.is_empty());
-            if is_unanswered {
+            if wire.is_silent() {
                 steps.extend(explain_dead_next_hop(
                     &northbound,
                     router,
@@ -294,9 +261,9 @@ async fn examine(
         && neighbour == address
         && !group.on_link.is_next_hop(address)
         && verdict(&steps) == Outcome::Ok
+        && let Some(seen) = running::seen_by_agent(source, group, address).await
     {
-        let (record, _) = running::record(source, group, address).await;
-        steps.extend(check_answers(address, mac, &record));
+        steps.extend(check_answers(address, mac, &seen.record));
     }
     let report = Report {
         network: network_name(router.network.as_deref()),
@@ -305,7 +272,7 @@ async fn examine(
         verdict: verdict(&steps),
         steps,
     };
-    Ok((report, route.neighbors))
+    Ok((report, hops))
 }
 
 impl Report {
@@ -319,7 +286,7 @@ impl Report {
         }
     }
 
-    fn print(&self, neighbours: &[IpAddr], output: &mut Output<'_>) -> io::Result<()> {
+    fn print(&self, hops: &[Hop], output: &mut Output<'_>) -> io::Result<()> {
         let Self {
             network, address, ..
         } = self;
@@ -336,18 +303,23 @@ impl Report {
                 writeln!(output, "{:<21}to do: {advice}", "")?;
             }
         }
+        let unasked = if hops.iter().any(|hop| hop.is_unicast_probe) {
+            ", nor is whether a second host has the address"
+        } else {
+            ""
+        };
         match self.verdict {
-            Outcome::Ok if neighbours.iter().all(|neighbour| neighbour == address) => {
+            Outcome::Ok if hops.iter().all(|hop| hop.address == *address) => {
                 writeln!(
                     output,
                     "nothing is wrong between {} and {address}; that host's firewall and \
-                     services are not checked",
+                     services are not checked{unasked}",
                     self.router
                 )
             }
             Outcome::Ok => writeln!(
                 output,
-                "nothing is wrong up to the next hop; the path beyond it is not checked"
+                "nothing is wrong up to the next hop; the path beyond it is not checked{unasked}"
             ),
             Outcome::Unknown => writeln!(
                 output,

@@ -1,27 +1,22 @@
 //! Fetches agent state for `why`, from either the running agent or a bundle. Queries return empty
 //! results if the agent is unavailable.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use neighsteer_common::ids::Mac;
-use neighsteer_contract::neighbors::Record;
 use neighsteer_diagnosis::{
     incidents::Neighbor,
-    why::{Agent, Check, CheckedPath, Part},
+    why::{Agent, Check, CheckedPath, Part, SeenByAgent},
 };
 use neighsteer_ovn::{
     model::topology::{BridgeGroup, GatewayRouter},
     steering::redirect::Redirect,
 };
-use serde::Deserialize;
 
 use crate::{
-    agent::{
-        api::{
-            agent_status::AgentStatus,
-            socket::{Command, IncidentsAnswer, send},
-        },
-        messages::{Message, Probe},
+    agent::api::{
+        agent_status::AgentStatus,
+        socket::{Command, IncidentsAnswer},
     },
     cli::client::source::Source,
 };
@@ -106,6 +101,16 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
         .unwrap_or_default()
 }
 
+/// Returns the MAC to which an active redirect sends the neighbour's packets.
+pub(super) async fn redirect_target(
+    source: &Source,
+    group: &BridgeGroup,
+    neighbour: IpAddr,
+) -> Option<Mac> {
+    let mut active = active_redirects(source, group).await.into_iter();
+    Some(active.find(|redirect| redirect.ip == neighbour)?.to)
+}
+
 /// Returns the agent's view of a neighbour's MAC: the target of an active redirect, or otherwise
 /// the MAC that most recently claimed the address. If that MAC shares load with the router's
 /// `bound_mac`, returns `bound_mac` instead.
@@ -117,9 +122,8 @@ pub(super) async fn last_seen_mac(
 ) -> Option<Mac> {
     // Check redirects first. They start as soon as a new MAC is announced, whereas the neighbour
     // list can be two seconds old.
-    let mut active = active_redirects(source, group).await.into_iter();
-    if let Some(redirect) = active.find(|redirect| redirect.ip == neighbour) {
-        return Some(redirect.to);
+    if let Some(mac) = redirect_target(source, group, neighbour).await {
+        return Some(mac);
     }
     let neighbour_list = source
         .query_agent::<Vec<Neighbor>>(Command::Neighbours)
@@ -157,33 +161,30 @@ pub(super) fn shared_lookup_mac(
         .shared_lookup
 }
 
-/// Returns what the agent has recorded about a neighbour, and the MAC that has announced it last.
-pub(super) async fn record(
+/// Returns what the agent has seen of a neighbour, or `None` if no agent answers.
+pub(super) async fn seen_by_agent(
     source: &Source,
     group: &BridgeGroup,
     neighbour: IpAddr,
-) -> (Record, Option<Mac>) {
-    #[derive(Deserialize)]
-    struct Entry {
-        bridge: Arc<str>,
-        vlan: u16,
-        address: IpAddr,
-        #[serde(default)]
-        record: Record,
-        announced_by: Option<Mac>,
+) -> Option<SeenByAgent> {
+    let status: AgentStatus = source.query_agent(Command::Status).await.ok()?;
+    let list: Vec<Neighbor> = source.query_agent(Command::Neighbours).await.ok()?;
+    let need = status
+        .need
+        .as_ref()
+        .and_then(|need| need.get(&*group.bridge));
+    let mut seen = SeenByAgent {
+        sees_traffic: need.is_some_and(|need| need.no_evidence.is_none()),
+        ..SeenByAgent::default()
+    };
+    if let Some(entry) = find_neighbour(&list, group, neighbour) {
+        // Claims without a port are this node's own.
+        let claims = entry.claims.iter().filter(|claim| claim.port.is_some());
+        seen.macs = claims.map(|claim| claim.mac).chain(entry.node).collect();
+        seen.announced_by = entry.announced_by;
+        seen.record.clone_from(&entry.record);
     }
-
-    let list: Vec<Entry> = source
-        .query_agent(Command::Neighbours)
-        .await
-        .unwrap_or_default();
-    let vlan = group.gateway_vlan.unwrap_or_default();
-    list.into_iter()
-        .find(|entry| {
-            entry.address == neighbour && entry.vlan == vlan && entry.bridge == group.bridge
-        })
-        .map(|entry| (entry.record, entry.announced_by))
-        .unwrap_or_default()
+    Some(seen)
 }
 
 fn find_neighbour<'a>(
@@ -209,14 +210,4 @@ pub(super) async fn incident_checks(source: &Source, path: CheckedPath<'_>) -> V
         checks.push(Part::Incident.note(detection_gap.to_string()));
     }
     checks
-}
-
-/// Notifies the agent of a probe, since the replies may show that an address dispute has been
-/// resolved.
-pub(super) async fn report_probe(source: &Source, probe: Probe) {
-    if let Source::Live { state_dir, .. } = source
-        && let Err(error) = send::<bool>(state_dir, &Message::Probed(probe)).await
-    {
-        tracing::debug!(%error, "cannot report the probe to the agent");
-    }
 }

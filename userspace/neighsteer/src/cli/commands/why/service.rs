@@ -1,10 +1,10 @@
 //! Checks whether a load balancer answers ARP or NDP for a Service's address in the node's subnet.
 //! Pods do not depend on that, because OVN translates the address, but external clients do.
 
-use neighsteer_diagnosis::why::{Check, OnWire, Part, changes_note};
+use neighsteer_diagnosis::why::{Check, OnWire, Part};
 use neighsteer_ovn::model::gateway::{Gateway, Role};
 
-use super::{examiner::Examiner, lock};
+use super::examiner::Examiner;
 
 /// Probes the address in question. Returns no checks if no other host could answer for it.
 pub(super) async fn checks(examiner: &Examiner<'_>) -> anyhow::Result<Vec<Check>> {
@@ -21,7 +21,6 @@ pub(super) async fn checks(examiner: &Examiner<'_>) -> anyhow::Result<Vec<Check>
         return Ok(Vec::new());
     }
 
-    let _lock = lock::acquire(address).await?;
     let examiner = Examiner {
         gateway,
         ..*examiner
@@ -39,6 +38,6 @@ pub(super) async fn checks(examiner: &Examiner<'_>) -> anyhow::Result<Vec<Check>
     } else {
         result.wire.check(group, gateway, address)
     }];
-    checks.extend(changes_note(&examiner.changed_rows(&result).await?, None));
-    Ok(result.amend_checks(checks))
+    checks.extend(result.unasked_hosts);
+    Ok(checks)
 }
