@@ -136,14 +136,6 @@ impl NeighborTable {
         self.read_at
     }
 
-    /// Records that a broadcast ARP request or multicast NS for an address was sent between `start`
-    /// and `end`.
-    pub fn note_broadcast(&mut self, key: VlanAddress, start: Millis, end: Millis) {
-        if let Some(neighbour) = self.neighbours.get_mut(&key) {
-            neighbour.note_broadcast(start, end);
-        }
-    }
-
     /// Closes disputes where at most one host replied to a broadcast request.
     pub fn close_repaired_disputes(
         &mut self,

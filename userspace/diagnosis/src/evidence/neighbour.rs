@@ -134,7 +134,7 @@ impl Neighbour {
     }
 
     /// Records that a request for the address was broadcast between `start` and `end`.
-    pub(super) fn note_broadcast(&mut self, start: Millis, end: Millis) {
+    fn note_broadcast(&mut self, start: Millis, end: Millis) {
         if self.is_disputed(end) {
             self.broadcast.get_or_insert(BroadcastWindow { start, end });
         }

@@ -96,8 +96,6 @@ pub struct RequestTable {
     targets: BTreeMap<IpAddr, RequestHistory>,
     /// Our position in the binding table's deletion log.
     deletion_log_position: usize,
-    /// Start times for `why` probes that finished since the last reading.
-    probes: BTreeMap<IpAddr, Millis>,
     /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a
     /// row for.
     pub(crate) last_scan: Option<Millis>,
@@ -106,14 +104,6 @@ pub struct RequestTable {
 impl RequestTable {
     /// A sender with more unanswered addresses than this is reported as a scan.
     pub(crate) const MAX_UNANSWERED: usize = 8;
-
-    /// Records that a `why` probe finished. Its final requests may have been sent to an old MAC, so
-    /// any reply since `started_at` is treated as answering all of them.
-    pub fn note_probe(&mut self, address: IpAddr, started_at: Millis) {
-        if self.probes.len() < MAX_TARGETS {
-            self.probes.insert(address, started_at);
-        }
-    }
 
     /// Updates the table from the eBPF counters. `neighbors` must be read after `counts` to avoid
     /// missing replies.
@@ -217,14 +207,12 @@ impl RequestTable {
     ) {
         let unmonitored_routers = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
-        let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
             let row_count = index.as_ref().map(|index| index.macs(address).len());
             let reply = last_reply(neighbors, gateway, address);
             let has_reply_since = |start: Millis| reply.is_some_and(|reply| reply >= start);
-            let is_probe_answered = probes.get(&address).copied().is_some_and(has_reply_since);
             if let Some(series) = target.unanswered
-                && (is_probe_answered || has_reply_since(series.started_at))
+                && has_reply_since(series.started_at)
             {
                 target.unanswered = None;
             }

@@ -56,14 +56,9 @@ fn dispute_closes_when_at_most_one_host_answers_broadcast() {
     for (repliers, open_count) in [(&[MAC_B][..], 0), (&[], 0), (&[MAC_A, MAC_B], 1)] {
         for_each_family_and_mode(|mut segment, address| {
             segment.request_answered_by(address, &[MAC_A, MAC_B]);
-            segment.add_bindings(address, MAC_B, ALL_ROUTERS);
+            // Nobody has a MAC for the address, so the next request is a broadcast.
             segment.run_for_secs(60);
-            let (&key, _) = segment.neighbours.neighbours().next().unwrap();
-            let started_at = segment.now.at;
             segment.request_answered_by(address, repliers);
-            segment
-                .neighbours
-                .note_broadcast(key, started_at, segment.now.at);
             segment.run_for_secs(40);
             assert_eq!(segment.open_incidents().len(), open_count);
         });

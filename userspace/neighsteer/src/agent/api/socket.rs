@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::agent::{
     errors::format_error_chain,
-    messages::{Message, Probe, SETTINGS},
+    messages::{Message, SETTINGS},
     process::{
         lock::{LockError, NodeLock, is_full},
         systemd::Heartbeat,
@@ -194,8 +194,6 @@ pub enum ControlError {
 #[derive(Debug)]
 pub(crate) struct Control {
     calls: mpsc::Receiver<Call>,
-    /// Reports of the ARP or NDP probes that `neighsteer why` has sent.
-    pub(crate) probes: mpsc::Receiver<Probe>,
     caller: Caller,
     /// Listener tasks. It is an error for any of them to exit.
     listeners: JoinSet<()>,
@@ -243,7 +241,6 @@ impl Control {
         let (sender, calls) = mpsc::channel(MAX_CALLS);
         let caller = Caller(sender);
         let socket_caller = caller.clone();
-        let (probe_sender, probes) = mpsc::channel(MAX_CALLS);
         let mut listeners = JoinSet::new();
         listeners.spawn(async move {
             // There is no socket yet if the file system was full.
@@ -252,12 +249,11 @@ impl Control {
                 listener = listen(&path).ok();
             }
             if let Some(listener) = listener {
-                serve(listener, socket_caller, probe_sender).await;
+                serve(listener, socket_caller).await;
             }
         });
         Ok(Self {
             calls,
-            probes,
             caller,
             listeners,
             heartbeat,
@@ -313,14 +309,14 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Accepts connections and forwards each command to the driver.
-async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sender<Probe>) {
+async fn serve(listener: UnixListener, caller: Caller) {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let handler = timeout(
                     REQUEST_TIMEOUT + TIMEOUT,
-                    serve_client(stream, caller.clone(), probe_sender.clone()),
+                    serve_client(stream, caller.clone()),
                 );
                 tokio::spawn(async move {
                     let _slot = slot;
@@ -341,11 +337,7 @@ async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sende
     }
 }
 
-async fn serve_client(
-    stream: UnixStream,
-    caller: Caller,
-    probe_sender: mpsc::Sender<Probe>,
-) -> io::Result<()> {
+async fn serve_client(stream: UnixStream, caller: Caller) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(MAX_REQUEST_BYTES));
@@ -357,10 +349,6 @@ async fn serve_client(
         // The line is not a command, but it may be a message that bypasses the driver's queue.
         Err(error) => match serde_json::from_str(&line) {
             Ok(Message::Settings) => serde_json::to_value(SETTINGS.get())?,
-            Ok(Message::Probed(probe)) => {
-                let is_queued = probe_sender.try_send(probe).is_ok();
-                serde_json::Value::Bool(is_queued)
-            }
             Err(_) => serde_json::json!({ "error": error.to_string() }),
         },
     };
@@ -471,8 +459,7 @@ mod tests {
         let mut half_closed_client = send("{\"command\":\"resume\"}\n").await;
         half_closed_client.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);
-        let (probe_sender, _) = mpsc::channel(1);
-        let server = tokio::spawn(serve(listener, Caller(calls), probe_sender));
+        let server = tokio::spawn(serve(listener, Caller(calls)));
         let first = receiver.recv().await.unwrap();
         assert_eq!(first.command, Command::Resume);
         first.reply_to.send(serde_json::json!({})).unwrap();
@@ -491,8 +478,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(1);
-        let (probe_sender, _) = mpsc::channel(1);
-        let server = tokio::spawn(serve(listener, Caller(calls), probe_sender));
+        let server = tokio::spawn(serve(listener, Caller(calls)));
         let responder = tokio::spawn(async move {
             let call = receiver.recv().await.unwrap();
             call.reply_to

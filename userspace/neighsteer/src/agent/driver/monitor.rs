@@ -15,9 +15,6 @@ impl Driver {
     /// neighbour tables.
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
-        while let Ok(probe) = self.control.probes.try_recv() {
-            self.monitor.note_probe(&probe);
-        }
         self.monitor.redirects = self.redirector.status();
         self.explain_silence_to_monitor();
 

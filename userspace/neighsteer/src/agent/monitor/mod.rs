@@ -29,7 +29,7 @@ use std::{
 };
 
 use neighsteer_common::ids::Mac;
-use neighsteer_datapath::{hook::Hook, read};
+use neighsteer_datapath::hook::Hook;
 use neighsteer_diagnosis::{
     audit::PortNames,
     evidence::{Bindings, VlanAddress},
@@ -51,7 +51,6 @@ use neighsteer_ovsdb::{pending::Event, remote::Remote, tls::TlsFiles};
 pub(crate) use self::incident_log::node_event;
 use self::{
     bridge::{Bridge, Rates},
-    counters::millis_from_ns,
     frame_log::EventLog,
     incident_log::IncidentLog,
     node_checks::NodeChecks,
@@ -65,7 +64,6 @@ use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
     config::Config,
-    messages::Probe,
     tasks::or_pending,
 };
 
@@ -417,25 +415,6 @@ impl NeighbourMonitor {
             // Only claims from incoming frames have a port.
             .filter(|claim| claim.port.is_some())
             .map(|claim| (claim.mac, claim.last))
-    }
-
-    /// Records a probe sent by `neighsteer why`. Replies to it can show that an address dispute is
-    /// resolved, and are treated as answering all of the probe's requests.
-    pub(super) fn note_probe(&mut self, probe: &Probe) {
-        if let Some(bridge) = self.bridges.get_mut(&probe.bridge) {
-            let neighbour = VlanAddress {
-                vlan: bridge.gateway.vlan(),
-                address: probe.address,
-            };
-            bridge.neighbours.note_broadcast(
-                neighbour,
-                millis_from_ns(probe.began_ns),
-                millis_from_ns(read::now_ns()),
-            );
-            if let Some(requests) = &mut bridge.requests {
-                requests.note_probe(probe.address, millis_from_ns(probe.began_ns));
-            }
-        }
     }
 
     /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was

@@ -223,33 +223,6 @@ fn filtered_port_is_reported_if_probe_also_fails() {
     }
 }
 
-/// A `neighsteer why` probe sends three requests, and one reply answers them all.
-#[test]
-fn single_reply_satisfies_entire_why_probe() {
-    for family in FAMILIES {
-        for (neighbour, address) in family.paths() {
-            for has_reply in [true, false] {
-                let mut segment = Segment::with_resolved(neighbour);
-                let started_at = segment.now.at;
-                segment.request(ip(neighbour));
-                if has_reply {
-                    segment.reply(neighbour, MAC_A);
-                }
-                segment.now.at = started_at.after(1_000);
-                segment.send_requests(ip(neighbour), 2);
-                segment.requests.note_probe(ip(neighbour), started_at);
-                let silent = segment.silent_after_attempts(address, filtered_port);
-                let expected = if has_reply {
-                    Vec::new()
-                } else {
-                    vec![neighbour]
-                };
-                assert_eq!(silent, expected);
-            }
-        }
-    }
-}
-
 #[test]
 fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
     for (family, protocol) in [(IPV4, "ARP"), (IPV6, "NDP")] {
