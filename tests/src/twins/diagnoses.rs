@@ -12,8 +12,7 @@
 //! * If `why` exits with 1, the ping gets no reply, or the history has injected the fault that
 //!   `why` names. For an incident of two replies, two hosts must still have the address.
 //! * Pings that got replies before `why` get them afterwards, unless the control run loses them
-//!   too. The exception is a router that ends with the MAC that was announced last, or else the
-//!   host's, if that MAC replies and serves nothing.
+//!   too.
 //! * While an incident names a lasting loss, `why --passive` does not exit with 0.
 //! * Each incident is about an address with an injected fault. An observer's `rate-limit` is true
 //!   if the fan-out exceeds the meter and Open vSwitch has counted drops.
@@ -28,14 +27,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use neighsteer_common::ids::Mac;
 use serde_json::Value;
 
 use super::{
     faults::{Fault, Faults},
-    history::{Address, AgentStep, DEFAULT_UDNS, HOST_NETWORK, History, Networks, SOURCE, Step},
+    history::{Address, AgentStep, DEFAULT_UDNS, HOST_NETWORK, History, Networks, Step},
     node::Node,
-    record::Observation,
 };
 use crate::lab::Network;
 
@@ -227,11 +224,6 @@ struct DiagnosisRun<'a> {
 impl DiagnosisRun<'_> {
     /// Plays a step, and returns the networks that got no reply.
     fn play_step(&mut self, step: &Step) -> Result<Networks> {
-        Ok(self.observe_step(step)?.0)
-    }
-
-    /// Like [`Self::play_step`], but also returns all that was observed.
-    fn observe_step(&mut self, step: &Step) -> Result<(Networks, Observation)> {
         let uses_other_node = self.addresses.iter().any(|address| address.is_peer());
         let observation = self.node.step(step, uses_other_node)?;
         let lost: Networks = observation
@@ -247,7 +239,7 @@ impl DiagnosisRun<'_> {
         } else if self.node.has_agent() && has_reply {
             self.responsive_addresses.extend(step.address());
         }
-        Ok((lost, observation))
+        Ok(lost)
     }
 
     /// Whether copying replies to every router (the fan-out) has exceeded OVN's rate limit. That is
@@ -283,7 +275,6 @@ impl DiagnosisRun<'_> {
             .or(networks.last())
             .context("the set of networks is empty")?;
         let destination = self.node.address_plan().destination(address).to_string();
-        let useless_choice = self.useless_choice(address)?;
         let start = Instant::now();
         let skipped_call = self
             .skip_why_for
@@ -302,8 +293,7 @@ impl DiagnosisRun<'_> {
         let why_duration = start.elapsed();
         let lost_after = self.ping_until_reported(address, networks)?;
         if is_ping_before_why {
-            let newly_lost = &lost_after - &lost_before;
-            self.record_persistent_loss(address, newly_lost, why_duration, useless_choice)?;
+            self.record_persistent_loss(address, &lost_after - &lost_before, why_duration)?;
         }
 
         let is_lost = lost_after.contains(&network);
@@ -381,46 +371,18 @@ impl DiagnosisRun<'_> {
         Ok(initially_lost)
     }
 
-    /// Returns the MAC with which `why` must leave the routers, if that MAC serves nothing.
-    fn useless_choice(&self, address: Address) -> Result<Option<Mac>> {
-        let hosts = self.faults.hosts();
-        if !hosts.has_useless_responder(address) {
-            return Ok(None);
-        }
-        let ip = self.node.address_plan().ip(address);
-        let (neighbours, _) = self.node.run_json(&["neighbors", &ip.to_string()])?;
-        let announced = neighbours[0]["announced_by"].as_str();
-        let announced: Option<Mac> = announced.map(str::parse).transpose()?;
-        let host = self.node.host_mac(ip)?;
-        let (ip, rows) = (ip.to_string(), self.node.rows()?);
-        let is_in_use = |mac: &Mac| {
-            host == Some(*mac) || rows.iter().any(|((_, key), row)| *key == ip && row == mac)
-        };
-        let mut choices = announced.filter(is_in_use).into_iter().chain(host);
-        Ok(choices
-            .find(|mac| hosts.replies_at(address, *mac))
-            .filter(|mac| hosts.receiver(address, *mac).is_none()))
-    }
-
     /// Retries from the networks whose pings failed right after `why`, and records the loss if it
-    /// persists. A network that sends to `useless_choice` is left out.
+    /// persists.
     fn record_persistent_loss(
         &mut self,
         address: Address,
         networks: Networks,
         why_duration: Duration,
-        useless_choice: Option<Mac>,
     ) -> Result<()> {
         if networks.is_empty() {
             return Ok(());
         }
-        let (mut networks, seen) =
-            self.observe_step(&Step::Ping(address, networks, ONE_CONNECTION))?;
-        // A control run reports every loss.
-        if let (Some(mac), None) = (useless_choice, self.skip_why_for) {
-            let shared_row = seen.rows.get(&SOURCE).filter(|_| seen.shared_lookup);
-            networks.retain(|network| seen.rows.get(network).or(shared_row) != Some(&mac));
-        }
+        let networks = self.play_step(&Step::Ping(address, networks, ONE_CONNECTION))?;
         if !networks.is_empty() {
             self.suspects.push(SuspectedLoss {
                 step_index: self.step_index,
@@ -511,7 +473,12 @@ fn reports_two_replies(why_output: &Value) -> bool {
 
 /// Returns the faults that could explain the first failing step in the output of `why`.
 fn reported_faults(why_output: &Value) -> &'static [Fault] {
-    match first_failing_step(why_output).and_then(|step| step["part"].as_str()) {
+    let step = first_failing_step(why_output);
+    let found = step.and_then(|step| step["found"].as_str());
+    match step.and_then(|step| step["part"].as_str()) {
+        Some("wire") if found.is_some_and(|found| found.contains("does not answer at")) => {
+            &[Fault::NoOwner, Fault::OldMac]
+        }
         Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::RepliesWithoutMac],
         Some("binding") => &[Fault::OldMac],
         Some("incident") => &ALL_FAULTS,

@@ -114,10 +114,6 @@ impl Faults {
         self.injected.insert((address, fault));
     }
 
-    pub(super) fn hosts(&self) -> &Hosts {
-        &self.hosts
-    }
-
     /// Returns the number of hosts that currently own `address`.
     pub(super) fn owner_count(&self, address: Address) -> usize {
         self.hosts.owners(address).len()

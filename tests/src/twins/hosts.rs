@@ -157,13 +157,6 @@ impl Hosts {
         self.proxy(address).is_some() || self.hung.iter().any(|(hung, _)| *hung == address)
     }
 
-    /// Whether an owner or a proxy replies for `address` with `mac`.
-    pub(super) fn replies_at(&self, address: Address, mac: Mac) -> bool {
-        let mut responders = self.responders(address).into_iter();
-        responders.any(|owner| owner.mac_for(address) == mac)
-            || self.proxy(address).is_some_and(|proxy| proxy.mac() == mac)
-    }
-
     pub(super) fn apply(&mut self, step: &Step) {
         match *step {
             Step::Move(address, owner) => {

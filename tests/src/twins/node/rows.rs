@@ -1,6 +1,6 @@
 //! Reads, inserts and deletes a lab's `MAC_Binding` rows.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use neighsteer_common::ids::Mac;
@@ -15,17 +15,12 @@ use crate::{
 
 impl Node {
     /// All `MAC_Binding` rows, by port and address.
-    pub(in crate::twins) fn rows(&self) -> Result<BTreeMap<(String, String), Mac>> {
+    pub(super) fn rows(&self) -> Result<BTreeMap<(String, String), Mac>> {
         self.lab
             .all_mac_bindings()?
             .into_iter()
             .map(|row| Ok(((row.logical_port, row.ip), row.mac.parse()?)))
             .collect()
-    }
-
-    /// The MAC in the host's neighbour entry for `ip`.
-    pub(in crate::twins) fn host_mac(&self, ip: IpAddr) -> Result<Option<Mac>> {
-        Ok(self.lab.host_neighbour(ip)?)
     }
 
     pub(super) fn delete_rows(&self, networks: &Networks, ips: &[String]) -> Result<()> {
