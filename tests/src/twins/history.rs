@@ -262,10 +262,12 @@ pub(super) enum Agent {
     Absent,
     Running,
     Paused,
-    /// The agent has exited, is frozen or cannot mirror, and its steering flows may still be there.
+    /// The agent was killed, is frozen or cannot mirror, and its steering flows may still be there.
     Dead,
     /// A dead agent's steering flows have expired. Its static bindings remain.
     Expired,
+    /// The agent has stopped cleanly, and has left only its static bindings.
+    Stopped,
 }
 
 impl Agent {
@@ -276,12 +278,9 @@ impl Agent {
             (Self::Running, AgentStep::Pause) => Self::Paused,
             (
                 Self::Running,
-                AgentStep::Kill
-                | AgentStep::Freeze
-                | AgentStep::LoseDatabase
-                | AgentStep::LoseLock
-                | AgentStep::Stop,
+                AgentStep::Kill | AgentStep::Freeze | AgentStep::LoseDatabase | AgentStep::LoseLock,
             ) => Self::Dead,
+            (Self::Running, AgentStep::Stop) => Self::Stopped,
             (Self::Dead, AgentStep::Expire) => Self::Expired,
             (Self::Paused, AgentStep::Kill | AgentStep::Stop)
             | (_, AgentStep::SteerOff | AgentStep::Cleanup) => Self::Absent,

@@ -96,7 +96,9 @@ impl LimitTracker {
         if matches!(self.agent, Agent::Running | Agent::Dead) {
             self.steered_addresses.extend(step.address());
         }
-        if let (Agent::Dead | Agent::Expired, Step::PingFor(address, ..)) = (self.agent, step) {
+        if let (Agent::Dead | Agent::Expired | Agent::Stopped, Step::PingFor(address, ..)) =
+            (self.agent, step)
+        {
             self.unmirrored_addresses.insert(*address);
         }
         // If the switch fabric answers every request with its own MAC, the node sees no change of
@@ -288,7 +290,7 @@ impl LimitTracker {
         }
         if !with.shared_lookup
             || !is_follower(network)
-            || matches!(self.agent, Agent::Absent | Agent::Paused)
+            || matches!(self.agent, Agent::Absent | Agent::Paused | Agent::Stopped)
         {
             return None;
         }
@@ -518,7 +520,7 @@ impl LimitTracker {
                     self.unmirrored_addresses.contains(&pings.address)
                         && !pings.with.rows.contains_key(&SOURCE)
                 }
-                Agent::Absent | Agent::Paused | Agent::Expired => true,
+                Agent::Absent | Agent::Paused | Agent::Expired | Agent::Stopped => true,
             };
             if pings.with.shared_lookup && is_left_without_binding {
                 Some(Limit::AgentLeft)

@@ -29,7 +29,7 @@ impl Generator {
     pub(super) fn stop_permanently(&mut self) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6};
         let step = self.one_of(&STOP_STEPS);
-        if self.agent.after(step) == Agent::Dead {
+        if matches!(self.agent.after(step), Agent::Dead | Agent::Stopped) {
             self.fail_over_soon_after(step);
             self.push(Step::Agent(AgentStep::Expire));
         } else {

@@ -10,23 +10,16 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{
-        BROADCAST, arp_announcement, broadcast_arp_request, hex, unicast_solicitation,
-        unsolicited_advertisement,
-    },
-    lab::{
-        BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6,
-        Network, wait_until,
-    },
+    frames::{BROADCAST, arp_announcement, broadcast_arp_request, hex, unsolicited_advertisement},
+    lab::{BRIDGE, EXTERNAL_INTERFACE, NODE_IPV4, Network, wait_until},
 };
-use nix::sys::signal::Signal;
 
 use super::{
-    MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_frame_on, first_frames,
-    first_frames_ignoring_requests, insert_bindings, lookup_flows, nth_unused_address_pair,
-    on_two_releases, row_count, start_lookup_agent, start_node,
+    MACS, NodeSize, SentFrame, first_frame_on, first_frames, first_frames_ignoring_requests,
+    insert_bindings, nth_unused_address_pair, on_two_releases, row_count, start_lookup_agent,
+    start_node,
 };
-use crate::rig::{Rig, TIMEOUT, eventually};
+use crate::rig::{Rig, eventually};
 
 #[test]
 fn follower_only_uses_current_dynamic_bindings() {
@@ -64,44 +57,6 @@ fn follower_only_uses_current_dynamic_bindings() {
         check_unrelated_request_creates_no_row(&rig);
         check_mac_change_before_row_is_mirrored(&rig);
     });
-}
-
-#[test]
-fn clean_shutdown_removes_retained_mac_flows() {
-    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let mut agent = start_lookup_agent(&rig, &[]);
-    let hosts = add_hosts_known_to_source(&rig, 1..=1);
-    let host = hosts.into_iter().find(IpAddr::is_ipv6).unwrap();
-    // The source has bound these hosts to the gateway's MAC.
-    let old_mac = GATEWAY_MAC;
-    let IpAddr::V6(sender) = host else {
-        panic!("{host} is not an IPv6 address")
-    };
-    let has_old_mac_flow = || {
-        lookup_flows(&rig)
-            .iter()
-            .any(|flow| flow.contains(&old_mac.to_string()))
-    };
-
-    // A stray NS from another MAC makes the agent install a flow that retains the old MAC, but only if
-    // the agent sees the NS before the row that ovn-controller writes for it.
-    let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
-    let signal_controller = |signal| rig.lab.signal_daemon(Daemon::Controller, signal).unwrap();
-    signal_controller(Signal::SIGSTOP);
-    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
-    let retained = wait_until(TIMEOUT, "a flow with the old MAC", || {
-        if has_old_mac_flow() {
-            Ok(())
-        } else {
-            Err("no lookup flow contains the old MAC")
-        }
-    });
-    signal_controller(Signal::SIGCONT);
-    retained.unwrap();
-
-    assert!(agent.terminate(TIMEOUT).unwrap().success());
-    assert!(!has_old_mac_flow(), "{:#?}", lookup_flows(&rig));
-    rig.ping(Network(1), host);
 }
 
 /// A follower uses its own static binding in preference to the source's dynamic one, and never

@@ -274,8 +274,9 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
             .starting_at_second(seconds)
             .verdict()
     };
-    assert_eq!(verdict("agent stop", 1), excused_by(Limit::AgentDead));
-    assert_eq!(verdict("agent stop", 40), differs(Kind::Reachability));
+    assert_eq!(verdict("agent kill", 1), excused_by(Limit::AgentDead));
+    assert_eq!(verdict("agent stop", 1), differs(Kind::Reachability));
+    assert_eq!(verdict("agent kill", 40), differs(Kind::Reachability));
     assert_eq!(verdict("wait 1", 1), differs(Kind::Reachability));
 }
 
@@ -381,7 +382,7 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
 
 #[test]
 fn source_loss_is_judged_against_control_run() {
-    let twins = stale_row("agent start; move a4 h2; agent stop; ping a4 0,1").shared_lookup();
+    let twins = stale_row("agent start; move a4 h2; agent kill; ping a4 0,1").shared_lookup();
     let mut twins = twins
         .source_row([H1, H1])
         .follower_row([NO_ROW, NO_ROW])
@@ -394,7 +395,7 @@ fn source_loss_is_judged_against_control_run() {
         .unwrap();
     assert_eq!(
         control.modified_history(&twins.history).to_string(),
-        "agent start; move a4 h2; agent stop; ping a4 0"
+        "agent start; move a4 h2; agent kill; ping a4 0"
     );
 
     // The source's loss counts against the agent only if the control run gets a reply.
@@ -437,7 +438,8 @@ fn pool_may_retry_once_after_shared_lookup_is_removed() {
         // Pausing removes the shared lookup, so the follower has to resolve the neighbour itself.
         ("agent pause", 1005, excused_by(Limit::AgentLeft)),
         ("agent pause", 2005, differs(Kind::Reachability)),
-        ("agent stop", 1005, differs(Kind::Reachability)),
+        ("agent stop", 1005, excused_by(Limit::AgentLeft)),
+        ("agent kill", 1005, differs(Kind::Reachability)),
         ("wait 1", 1005, differs(Kind::Reachability)),
     ] {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {step}; ping a4 1 x5"));
