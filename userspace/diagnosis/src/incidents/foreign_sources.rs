@@ -60,7 +60,7 @@ impl Inspection<'_> {
         let address = source.address;
         let diagnosis = Diagnosis {
             what: format!(
-                "this node sends from {address} to several peers, and nothing comes back, although \
+                "this node sends from {address}, and nothing comes back, although \
                  the next hop answers. The next hop may have another MAC for the address"
             ),
             effect: format!("connections that leave this node from {address} get no answer"),

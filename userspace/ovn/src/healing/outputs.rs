@@ -220,7 +220,7 @@ pub struct ForeignSource {
     /// Whether the address is known not to be this node's alone, even if no connection is known to
     /// fail.
     pub is_fault: bool,
-    /// Whether the address is unconfirmed, and gets no answers from several peers although their
+    /// Whether the address is unconfirmed, and gets no answers from its peers although their
     /// next hop works.
     pub lacks_answers: bool,
     /// The MACs to which the unanswered packets go.

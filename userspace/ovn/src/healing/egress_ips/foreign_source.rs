@@ -14,6 +14,8 @@ const HANDOVER_MS: u64 = 3_000;
 const MIN_OUTAGE_MS: u64 = 10_000;
 /// How long an answer to other traffic shows that the next hop works.
 const MAX_ANSWER_AGE_MS: u64 = MIN_OUTAGE_MS / 2;
+/// Traffic has just worked if its first lost packet follows an answer within this time.
+const MAX_PAUSE_MS: u64 = 2_000;
 
 impl Entry {
     /// The host that has claimed the address since packets last came back, or we announced it.
@@ -44,7 +46,8 @@ impl Entry {
         }
     }
 
-    /// Whether several peers have long owed answers, although their next hop works.
+    /// Whether answers have long been owed, although the next hop works. One new peer may only be
+    /// behind a firewall, so it takes several, or traffic that has just worked.
     fn lacks_answers(
         &mut self,
         neighbours: &NeighbourTable,
@@ -57,13 +60,15 @@ impl Entry {
             || self
                 .next_hop
                 .is_some_and(|(hop, mac)| !neighbours.has_failed(hop, mac));
+        let worked_at = egress_traffic(self.ip, node).answered_at;
+        let has_worked = |until: Millis| worked_at.is_some_and(|at| until.since(at) < MAX_PAUSE_MS);
         let silence = &mut self.silence;
         silence.path_works_since = path_works.then(|| silence.path_works_since.unwrap_or(now));
         let times = silence.first_peer_silent_at.zip(silence.path_works_since);
         times
             .zip(node.peers(self.ip))
             .is_some_and(|((first_at, works_since), peers)| {
-                peers.fell_silent_at > first_at
+                (peers.fell_silent_at > first_at || has_worked(first_at))
                     && peers.awaited_at.since(first_at.max(works_since)) >= MIN_OUTAGE_MS
             })
     }

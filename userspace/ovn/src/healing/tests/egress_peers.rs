@@ -184,6 +184,18 @@ fn unconfirmed_address_has_an_incident_while_two_peers_owe_answers() {
 }
 
 #[test]
+fn unconfirmed_address_has_an_incident_if_all_its_traffic_stops_at_once() {
+    let streams = [healthy(Peer::Udp(53)), healthy(Peer::Tcp(443))];
+    for count in [1, 2] {
+        for_each_unconfirmed(|world| {
+            assert!(!raises_incident(world, &streams[..count], 10_000));
+            world.misdirected.insert(EGRESS_IP);
+            assert!(raises_incident(world, &streams[..count], 16_000));
+        });
+    }
+}
+
+#[test]
 fn syslog_and_a_dead_server_raise_no_incident_for_an_unconfirmed_address() {
     for port in [Peer::Tcp(443), Peer::Udp(53)] {
         for_each_unconfirmed(|world| {

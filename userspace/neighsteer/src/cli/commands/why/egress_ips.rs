@@ -136,6 +136,11 @@ fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) ->
         finding += "; the API server has not confirmed that the address is this node's own";
         "check this node's connection to the API server: the agent announces nothing without it"
             .to_owned()
+    } else if silent.assignment == Assignment::Unknown {
+        format!(
+            "{likely_cause}: if the address is this node's, announce it. With --heal, the agent \
+             announces only an EgressIP that the API server assigns to this node"
+        )
     } else if silent.waits_for_ovnkube {
         finding += "; ovnkube drops announcements, because the address may have moved";
         "check that ovnkube-node runs on this node and has finished starting".to_owned()
