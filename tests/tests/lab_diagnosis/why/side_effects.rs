@@ -95,7 +95,7 @@ fn asked_by_why(rig: &Rig, address: IpAddr, code: i32, expected: &[&str]) -> Vec
 
 fn command_that_asks_all(address: IpAddr) -> &'static str {
     if address.is_ipv4() {
-        "`arping -b"
+        "`arping -c"
     } else {
         "`ndisc6 -m"
     }

@@ -89,7 +89,7 @@ impl KnownMacs {
             address, interface, ..
         } = self;
         let command = match address {
-            IpAddr::V4(_) => format!("arping -b -c 2 -I {interface} {address}"),
+            IpAddr::V4(_) => format!("arping -c 2 -I {interface} {address}"),
             IpAddr::V6(_) => format!("ndisc6 -m {address} {interface}"),
         };
         format!(
@@ -131,8 +131,9 @@ impl KnownMacs {
             Part::Wire.unknown(found, format!("these MACs share the load; {arping}"))
         } else {
             let advice = format!(
-                "look up these MACs in the switch, remove the address or its proxy from all hosts \
-                 but one, and have that host announce it; {arping}"
+                "have the address's holder announce it, because some routers may have missed that; \
+                 if both MACs are live, first remove the address or its proxy from all hosts but \
+                 one; {arping}"
             );
             Part::Binding.failed(found, advice)
         })
