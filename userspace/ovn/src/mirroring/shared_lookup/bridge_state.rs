@@ -314,6 +314,18 @@ impl Lookup {
             .collect()
     }
 
+    /// Drains the neighbours to which a follower has sent its first packet, each with its bridge.
+    pub fn take_first_packets(&mut self) -> Vec<(Arc<str>, IpAddr)> {
+        let bridge = |keys| {
+            let mut bridges = self.routers.iter();
+            bridges.find(|(_, routers)| routers.followers.contains_key(&keys))
+        };
+        let packets = self.lookup_usage.first_packets.drain(..);
+        packets
+            .filter_map(|(keys, ip)| Some((Arc::clone(bridge(keys)?.0), ip)))
+            .collect()
+    }
+
     /// Returns the match for a neighbour that `source` has learnt and that has no exception flow.
     fn shared_neighbour_match(&self, source: PortKeys) -> Option<Fields> {
         let learnt_ips = &self.bindings.get(&source)?.dynamic;

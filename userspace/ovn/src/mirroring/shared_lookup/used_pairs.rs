@@ -38,6 +38,8 @@ struct Usage {
 pub(super) struct UsedPairs {
     neighbours: BTreeMap<PortKeys, BTreeMap<IpAddr, Usage>>,
     qualified: BTreeSet<(PortKeys, IpAddr)>,
+    /// The pairs whose first packet has not been passed on yet.
+    pub(super) first_packets: Vec<(PortKeys, IpAddr)>,
 }
 
 impl UsedPairs {
@@ -51,6 +53,9 @@ impl UsedPairs {
             packet_ins: 0,
         });
         usage.packet_ins = usage.packet_ins.saturating_add(1);
+        if usage.packet_ins == 1 {
+            self.first_packets.push((follower, ip));
+        }
         if now.since(usage.first_seen) >= MIN_USAGE_MS || usage.packet_ins >= MAX_PACKET_INS {
             self.qualified.insert((follower, ip));
         }

@@ -54,6 +54,7 @@ impl Mirror {
 
     /// Makes all rows follow the source's row again, because the neighbour table is gone.
     pub fn forget_decisions(&mut self, now: Now) {
+        self.unshared.clear();
         while let Some(&ip) = self.decisions.keys().next() {
             self.follow(ip, None, now);
         }

@@ -51,7 +51,7 @@ impl Mirror {
         if now.at < deadline {
             self.recheck_timers.schedule(ip, deadline);
         }
-        if is_new { known_mac } else { None }
+        known_mac.filter(|_| is_new && !self.unshared.contains(&ip))
     }
 
     /// Whether the follower on `port` requests `ip` only because of steering: the source has

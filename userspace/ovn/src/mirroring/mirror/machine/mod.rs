@@ -98,6 +98,8 @@ pub struct Mirror {
     decisions: BTreeMap<IpAddr, (Decision, Millis)>,
     /// Addresses whose rows disagreed when steering started or resumed, and are left alone.
     undecided: BTreeSet<IpAddr>,
+    /// Addresses whose MAC has given a follower no answer, and that followers resolve themselves.
+    unshared: BTreeSet<IpAddr>,
     /// Whether steering is suspended.
     is_suspended: bool,
     /// Changes of the source's rows buffered for `take_source_events`.

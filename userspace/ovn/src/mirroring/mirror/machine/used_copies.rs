@@ -31,6 +31,15 @@ impl Mirror {
             pairs_in_use.map(|pairs_in_use| self.queue_missing_copies(pairs_in_use, now));
     }
 
+    /// Sets whether followers without a row may use the source's binding for `ip`, or get a copy.
+    pub fn set_shared(&mut self, ip: IpAddr, is_shared: bool) {
+        if is_shared {
+            self.unshared.remove(&ip);
+        } else {
+            self.unshared.insert(ip);
+        }
+    }
+
     /// Queues a copy for each pair that lacks one and fits within its follower's row limit.
     fn queue_missing_copies(
         &mut self,
@@ -89,6 +98,7 @@ impl Mirror {
         };
         !self.table.contains(key)
             && !self.is_copied_to_all(key.ip)
+            && !self.unshared.contains(&key.ip)
             && self
                 .neighbour_view(key.ip, now)
                 .is_ok_and(has_live_source_row)
@@ -131,6 +141,7 @@ impl Mirror {
         let mac = pinned.map_or(mac, Decision::follower_mac);
         let is_shared = self.has_shared_lookup()
             && !self.is_undecided(ip)
+            && !self.unshared.contains(&ip)
             && self.group.members.exclusion_reason(ip, mac).is_none();
         if is_shared { Some(mac) } else { None }
     }
@@ -139,9 +150,10 @@ impl Mirror {
     /// to use instead. With `None`, followers resolve the address themselves.
     pub fn lookup_exceptions(&self) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
         self.kept_macs()
-            .filter(|(ip, _)| !self.is_undecided(*ip))
+            .filter(|(ip, _)| !self.is_undecided(*ip) && !self.unshared.contains(ip))
             .map(|(ip, mac)| (ip, Some(mac)))
             .chain(self.undecided_addresses().map(|ip| (ip, None)))
+            .chain(self.unshared.iter().map(|ip| (*ip, None)))
     }
 
     /// Returns the MACs that the followers must keep using, whatever the source's row says. The
