@@ -98,13 +98,8 @@ impl Machine {
         self.ip(&address_commands("del", addresses, self.claiming_interface));
     }
 
-    /// Adds addresses that lie behind the machine.
-    pub(crate) fn add_remote(&self, addresses: &[IpAddr]) {
-        self.ip(&address_commands("add", addresses, "lo"));
-    }
-
     /// Removes addresses that lie behind the machine. A router then has no route to them.
-    pub(crate) fn remove_remote(&self, addresses: &[IpAddr]) {
+    pub fn remove_remote(&self, addresses: &[IpAddr]) {
         self.ip(&address_commands("del", addresses, "lo"));
     }
 

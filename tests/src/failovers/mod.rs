@@ -18,12 +18,14 @@ pub use self::{
 };
 use crate::{
     healing::{MAX_OUTAGE, status},
-    lab::{NODE_IPV4, NODE_IPV6, Network},
+    lab::Network,
     rig::{Rig, eventually},
 };
 
-/// Maximum acceptable outage if only a routine probe of the next hop can find the fault.
+/// Maximum acceptable outage if only the periodic probe of the next hop can find the fault.
 pub const MAX_HIDDEN_OUTAGE: Duration = Duration::from_secs(15);
+/// The same for a MAC that never answers, and so is checked twice a minute.
+const MAX_VIRTUAL_MAC_OUTAGE: Duration = Duration::from_secs(35);
 /// How long the traffic works before a fault, so that the agent has seen a healthy path.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// How long the first machine drops the traffic before it gives up its addresses.
@@ -42,8 +44,6 @@ pub enum Kind {
     GatewayErrors,
     /// A gateway that answers probes from a virtual MAC, and forwards from its own.
     VirtualMac,
-    /// A gateway that goes on to deliver packets from another subnet.
-    OtherTraffic,
     /// One of two gateways of an ECMP route.
     Ecmp,
     /// A server that dies as its addresses move.
@@ -60,7 +60,7 @@ impl Kind {
     /// Returns the longest acceptable outage.
     pub(crate) fn limit(self) -> Duration {
         match self {
-            Self::VirtualMac | Self::OtherTraffic => MAX_HIDDEN_OUTAGE,
+            Self::VirtualMac => MAX_VIRTUAL_MAC_OUTAGE,
             _ => MAX_OUTAGE,
         }
     }
@@ -90,7 +90,6 @@ pub struct Failover {
     /// The machine that takes them over.
     pub standby: Machine,
     _second_ecmp_gateway: Option<Machine>,
-    _other_traffic: Vec<Client>,
 }
 
 impl Failover {
@@ -133,11 +132,6 @@ impl Failover {
             add_routes(rig, network, number, on_link(number, 2));
             gateway
         });
-        let other_traffic = if kind == Kind::OtherTraffic {
-            send_to_node(&first, remote(number + 100, 1))
-        } else {
-            Vec::new()
-        };
 
         let pod = rig.lab.pod_netns(network);
         let clients = addresses.map(|address| {
@@ -162,7 +156,6 @@ impl Failover {
             first,
             standby,
             _second_ecmp_gateway: second_ecmp_gateway,
-            _other_traffic: other_traffic,
         }
     }
 
@@ -236,15 +229,6 @@ pub fn add_routes(rig: &Rig, network: Network, number: u8, next_hops: [IpAddr; 2
     rig.nbctl(&arguments.split_whitespace().collect::<Vec<_>>());
 }
 
-/// Makes `gateway` deliver two packets a second to the node from each of `sources`.
-fn send_to_node(gateway: &Machine, sources: [IpAddr; 2]) -> Vec<Client> {
-    gateway.add_remote(&sources);
-    let node = [IpAddr::from(NODE_IPV4), NODE_IPV6.into()];
-    let send =
-        |(source, node)| Client::queries_from(gateway.namespace(), source, &[node], 2 * PACE);
-    sources.into_iter().zip(node).map(send).collect()
-}
-
 fn wait_for_answer(client: &Client, machine: &Machine, kind: Kind) {
     eventually(format_args!("{kind:?} to work before the fault"), || {
         let mut answers = client.answers().into_iter();
@@ -269,7 +253,6 @@ fn assert_all_healed(rig: &Rig, outages: &[(Kind, [Option<Duration>; 2])]) {
 pub fn assert_misleading_failovers_heal(rig: &Rig, network: Network) {
     let kinds = [
         Kind::VirtualMac,
-        Kind::OtherTraffic,
         Kind::LostUpstream,
         Kind::HungServer,
         Kind::Resets,

@@ -156,17 +156,7 @@ pub struct Client {
 impl Client {
     /// Sends a UDP query to each of `addresses` once per `period`, evenly spread.
     pub fn queries(namespace: &Namespace, addresses: &[IpAddr], period: Duration) -> Self {
-        Self::queries_from(namespace, Ipv6Addr::UNSPECIFIED.into(), addresses, period)
-    }
-
-    /// Like [`Client::queries`], from the address `source`.
-    pub(crate) fn queries_from(
-        namespace: &Namespace,
-        source: IpAddr,
-        addresses: &[IpAddr],
-        period: Duration,
-    ) -> Self {
-        let bind = || UdpSocket::bind((source, 0)).unwrap();
+        let bind = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).unwrap();
         let socket = namespace.enter(bind).unwrap();
         let gap = period / u32::try_from(addresses.len()).unwrap();
         let mut addresses = Vec::from(addresses);
@@ -188,7 +178,7 @@ impl Client {
     }
 
     /// Opens a new TCP connection to `address` once per [`PACE`].
-    pub(crate) fn connections(namespace: &Namespace, address: IpAddr) -> Self {
+    pub fn connections(namespace: &Namespace, address: IpAddr) -> Self {
         Self::start(namespace, PACE, move |record, _| {
             let mut signature = [0];
             let result = TcpStream::connect_timeout(&(address, PORT).into(), PACE).and_then(

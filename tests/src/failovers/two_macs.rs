@@ -20,7 +20,7 @@ use crate::{
 
 /// The longest outage of a sender that would lose nothing without the agent.
 const MAX_HARM: Duration = Duration::from_secs(3);
-/// Long enough for the host's own probe, and for the routine probe of a next hop.
+/// Long enough for the host's own probe.
 const TIME_TO_RELAPSE: Duration = Duration::from_secs(12);
 
 /// What the two machines hold.

@@ -9,13 +9,11 @@ use std::{
 
 use super::{
     excuse::Limit,
-    history::{Address, Agent, History, Reply, Step},
+    history::{Address, Agent, History, Reply, Step, is_follower},
     hosts::Hosts,
     sent::{Content, Sent},
 };
 
-/// A healthy next hop gets a probe every 10 s, less the jitter of the agent and of the lab.
-const NEXT_HOP_PERIOD: Duration = Duration::from_millis(8_500);
 /// The pause that the probes of a healthy MAC reach while it answers no traffic.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The rates for an address with a fault. The bursts allow a check of three MACs.
@@ -54,15 +52,15 @@ impl Rate {
 pub(super) struct Budget {
     agent: Agent,
     hosts: Hosts,
-    next_hops: BTreeSet<Address>,
     /// Addresses that have had a second MAC, lost their owner, or had one with unusual replies.
     faulty: BTreeSet<Address>,
     accounts: BTreeMap<IpAddr, Account>,
+    /// The followers that have sent a packet to each address.
+    senders: BTreeSet<(Address, u8)>,
 }
 
 #[derive(Debug, Default)]
 struct Account {
-    next_routine_probe: Duration,
     /// Since when packets get no answer from the MAC that they go to, and the probes since then.
     silence: Option<(Duration, u64)>,
     is_answered: bool,
@@ -76,9 +74,9 @@ impl Budget {
         Self {
             agent: Agent::Absent,
             hosts: Hosts::new(history),
-            next_hops: [Address::Gateway4, Address::Gateway6].into(),
             faulty: BTreeSet::new(),
             accounts: BTreeMap::new(),
+            senders: BTreeSet::new(),
         }
     }
 
@@ -90,22 +88,45 @@ impl Budget {
         if !has_healed && !heals(self.agent) {
             return Vec::new();
         }
+        let mut new_senders = self.count_new_senders(step);
         let limit_of = |sent: &Sent| {
             let account = self.accounts.entry(sent.ip).or_default();
-            let is_next_hop = self.next_hops.contains(&sent.address);
-            let limit = account.spend(sent, is_next_hop, self.faulty.contains(&sent.address))?;
+            let is_faulty = self.faulty.contains(&sent.address);
+            // A follower's first packet through the shared lookup gets a probe if it has no answer.
+            let limit = account.spend(sent, is_faulty).or_else(|| {
+                let is_probe = sent.content == Content::Request && !sent.is_broadcast();
+                let is_silent = account.silence.is_some() && !account.is_answered;
+                (is_probe && is_silent && !sent.is_from_host).then_some(())?;
+                new_senders = new_senders.checked_sub(1)?;
+                Some(Limit::HealingProbes)
+            })?;
             Some((sent.address, limit))
         };
         frames.iter().filter_map(limit_of).collect()
+    }
+
+    /// Returns how many followers send their first packet to the address of `step`.
+    fn count_new_senders(&mut self, step: &Step) -> usize {
+        let (Step::Ping(address, networks, _)
+        | Step::PingFor(address, networks, _)
+        | Step::Query(address, networks, _)
+        | Step::Connect(address, networks, _)) = step
+        else {
+            return 0;
+        };
+        let followers = networks.iter().filter(|network| is_follower(**network));
+        followers
+            .filter(|network| self.senders.insert((*address, **network)))
+            .count()
     }
 
     fn record(&mut self, step: &Step) {
         match *step {
             Step::Agent(step) => {
                 self.agent = self.agent.after(step);
+                self.senders.clear();
                 // An agent that starts or resumes begins its pauses again.
                 for account in self.accounts.values_mut() {
-                    account.next_routine_probe = Duration::ZERO;
                     account.silence = account.silence.map(|(since, _)| (since, 0));
                 }
             }
@@ -117,11 +138,8 @@ impl Budget {
                     self.faulty.insert(address);
                 }
             }
-            Step::DrainNode(address) => {
-                self.next_hops.insert(address);
-                self.faulty.insert(address);
-            }
-            Step::Leave(address, _)
+            Step::DrainNode(address)
+            | Step::Leave(address, _)
             | Step::Hang(address, _)
             | Step::Proxy(address, _)
             | Step::Dispute(address, ..)
@@ -135,7 +153,7 @@ impl Budget {
 }
 
 impl Account {
-    fn spend(&mut self, sent: &Sent, is_next_hop: bool, is_faulty: bool) -> Option<Limit> {
+    fn spend(&mut self, sent: &Sent, is_faulty: bool) -> Option<Limit> {
         let at = sent.at;
         if let Content::Packet { answered_by } = sent.content {
             let is_answered = answered_by == Some(sent.to);
@@ -158,10 +176,6 @@ impl Account {
             return is_allowed.then_some(Limit::HealingProbes);
         }
         self.may_broadcast_until = at + BROADCAST_WINDOW;
-        if is_next_hop && at >= self.next_routine_probe {
-            self.next_routine_probe = at + NEXT_HOP_PERIOD;
-            return Some(Limit::NextHopProbes);
-        }
         let is_allowed = if is_faulty {
             UNICASTS.take(&mut self.unicasts_full_at, at)
         } else {
@@ -225,10 +239,9 @@ mod tests {
     }
 
     #[test]
-    fn healthy_node_may_probe_only_its_next_hop_every_ten_seconds() {
+    fn healthy_node_may_send_no_probe() {
         let gateway = "agent start; talk gateway4 1 30";
-        assert_eq!(allowed(gateway, probes([0, 10, 20])), 3);
-        assert_eq!(allowed(gateway, probes([0, 5, 10, 15, 20])), 3);
+        assert_eq!(allowed(gateway, probes([0, 10, 20])), 0);
         assert_eq!(allowed(gateway, [(0, BROADCAST, Content::Request)]), 0);
         let neighbour = "agent start; move a4 h1; talk a4 1 30";
         assert_eq!(allowed(neighbour, probes([10])), 0);
@@ -243,7 +256,8 @@ mod tests {
             allowed("agent start; move a4 h1; connect a4 1 20", frames)
         };
         assert_eq!(allowed(probes([1, 2, 4, 8, 16])), 5);
-        assert_eq!(allowed(probes(1..=16)), 5);
+        // One more is for the network's first packet.
+        assert_eq!(allowed(probes(1..=16)), 6);
     }
 
     #[test]

@@ -49,9 +49,6 @@ pub enum Limit {
     OldMacProbes,
     /// Healing probes within its budget. This never excuses loss or delay.
     HealingProbes,
-    /// The agent probes a next hop that has not replied for a while. This never excuses loss or
-    /// delay.
-    NextHopProbes,
     /// Replies from a virtual MAC do not refresh rows, so the rows that the agent left behind for it
     /// expire at different times. When one router probes the neighbour, the fan-out gives the reply
     /// to a router whose row has expired, which recreates that row. This costs extra requests. A

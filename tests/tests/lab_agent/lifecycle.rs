@@ -186,10 +186,7 @@ fn dry_run_lists_attach_targets_and_the_frames_of_healing() {
     );
     assert_eq!(report["frames"], serde_json::json!([]));
     for (datapath, expected) in [
-        (
-            "tc",
-            "every 10 s to each next hop in use, such as 172.18.0.1",
-        ),
+        ("tc", "to a neighbour that does not answer its traffic"),
         ("none", "send no frame"),
     ] {
         let output = rig.run(&["agent", "--heal", "--dry-run", "--datapath", datapath]);

@@ -13,7 +13,7 @@ use crate::{assert_no_incident, start_node};
 
 const NETWORK: Network = Network(1);
 
-/// The neighbours that should get either routine probes or none.
+/// The neighbours that should get no probe.
 struct Neighbours {
     gateway: Failover,
     two_way_server: Failover,
@@ -41,15 +41,10 @@ impl Neighbours {
         }
     }
 
-    /// Asserts that only the gateway in use was probed, at least `count` times and once per
-    /// `interval`.
     #[track_caller]
-    fn assert_routine_probes(&self, rig: &Rig, tap: &Tap, interval: Duration, count: usize) {
-        for ip in self.gateway.addresses {
-            let gaps = interval.mul_f64(0.8)..=interval.mul_f64(1.1) + Duration::from_secs(1);
-            assert_probes(tap, ip, count, &gaps);
-        }
-        for ip in [self.idle_next_hops, self.two_way_server.addresses].concat() {
+    fn assert_no_probes(&self, rig: &Rig, tap: &Tap) {
+        let addresses = [&self.gateway, &self.two_way_server].map(|it| it.addresses);
+        for ip in addresses.into_iter().flatten().chain(self.idle_next_hops) {
             let requests = tap.times(|frame| is_request(frame, ip));
             assert_eq!(requests.len(), 0, "requests for {ip}");
         }
@@ -75,17 +70,17 @@ fn assert_probes(tap: &Tap, address: IpAddr, count: usize, allowed: &RangeInclus
 }
 
 #[test]
-fn only_next_hops_in_use_are_probed_once_per_interval() {
+fn next_hop_that_answers_is_not_probed_whatever_the_interval() {
     let rig = Rig::from_lab(Lab::builder().pods_on_networks([1]).start().unwrap());
     let _agent = healing_agent(&rig, &["--heal", "--next-hop-probe-interval=2s"]);
     let neighbours = Neighbours::start(&rig);
     let tap = Tap::start(&rig.lab);
     neighbours.gateway.keep_sending_for(Duration::from_secs(11));
-    neighbours.assert_routine_probes(&rig, &tap, Duration::from_secs(2), 4);
+    neighbours.assert_no_probes(&rig, &tap);
 }
 
 #[test]
-fn next_hop_gets_six_probes_a_minute_and_one_way_neighbour_two() {
+fn only_one_way_neighbour_is_probed_twice_a_minute() {
     let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let neighbours = Neighbours::start(&rig);
     let one_way_addresses = on_link(4, 1);
@@ -101,5 +96,5 @@ fn next_hop_gets_six_probes_a_minute_and_one_way_neighbour_two() {
         let gaps = Duration::from_secs(28)..=Duration::from_secs(34);
         assert_probes(&tap, ip, 2, &gaps);
     }
-    neighbours.assert_routine_probes(&rig, &tap, Duration::from_secs(10), 3);
+    neighbours.assert_no_probes(&rig, &tap);
 }

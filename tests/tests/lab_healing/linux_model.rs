@@ -84,11 +84,21 @@ fn read_entries(host: &PeerNode) -> BTreeMap<IpAddr, Mac> {
     text.lines().filter_map(parse).collect()
 }
 
+/// What the host sends to an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Traffic {
+    None,
+    Udp,
+    /// The first machine acknowledges the packets until this time.
+    Tcp(u64),
+}
+
 /// Returns the model's MAC every [`STEP_MS`], for steps at the given times.
 fn simulate(
     mut entry: LinuxEntry,
     macs: [Mac; 2],
-    steps: [(u64, Step); 2],
+    steps: &[(u64, Step)],
+    traffic: Traffic,
     end_ms: u64,
 ) -> Vec<Option<Mac>> {
     let mut replies = [true, false];
@@ -103,7 +113,12 @@ fn simulate(
                 entry.on_frame(frame, macs[machine], now);
             }
         }
-        entry.on_packet(now);
+        if traffic != Traffic::None {
+            entry.on_packet(now);
+        }
+        if matches!(traffic, Traffic::Tcp(end) if now.0 < end) && entry.mac() == Some(macs[0]) {
+            entry.confirm(now);
+        }
         if let Some(destination) = entry.poll(now) {
             for (mac, replies) in macs.into_iter().zip(replies) {
                 if replies && [mac, Mac::BROADCAST].contains(&destination) {
@@ -114,6 +129,48 @@ fn simulate(
         timeline.push(entry.mac());
     }
     timeline
+}
+
+/// Adds a Linux host whose entries are reachable for about [`BASE_REACHABLE_MS`].
+fn add_host(lab: &Lab) -> PeerNode {
+    let host = lab.add_peer_node(3).unwrap();
+    for family in ["ipv4", "ipv6"] {
+        let key = format!("net/{family}/neigh/{INTERFACE}/base_reachable_time_ms");
+        host.namespace()
+            .sysctl(&key, &BASE_REACHABLE_MS.to_string())
+            .unwrap();
+    }
+    host
+}
+
+/// Asserts that the model has the kernel's MACs in `samples`, with some reachable time.
+#[track_caller]
+fn assert_model_fits(
+    ip: IpAddr,
+    macs: [Mac; 2],
+    steps: &[(u64, Step)],
+    traffic: Traffic,
+    samples: &[(u64, BTreeMap<IpAddr, Mac>)],
+) {
+    let seen: Vec<_> = samples
+        .iter()
+        .map(|(at, entries)| (*at, entries.get(&ip).copied()))
+        .collect();
+    let end_ms = samples.last().unwrap().0 + 2 * TOLERANCE_MS;
+    let mut reachable_times = (BASE_REACHABLE_MS / 2..=BASE_REACHABLE_MS * 3 / 2).step_by(250);
+    let fits = |reachable_ms| {
+        let entry = LinuxEntry::new(ip.is_ipv6(), reachable_ms);
+        let timeline = simulate(entry, macs, steps, traffic, end_ms);
+        seen.iter().all(|&(at, mac)| {
+            let [from, to] = [at.saturating_sub(TOLERANCE_MS), at + TOLERANCE_MS]
+                .map(|ms| (ms / STEP_MS) as usize);
+            timeline[from..=to].contains(&mac)
+        })
+    };
+    assert!(
+        reachable_times.any(fits),
+        "{ip} after {steps:?} with {traffic:?}, with the machines {macs:?}: {seen:?}"
+    );
 }
 
 #[test]
@@ -128,13 +185,7 @@ fn model_of_linux_has_the_macs_of_the_real_kernel() {
         .collect();
     let addresses: Vec<_> = histories.keys().copied().collect();
     let machines = [1, 2].map(|number| Machine::start(&lab, number, &addresses));
-    let host = lab.add_peer_node(3).unwrap();
-    for family in ["ipv4", "ipv6"] {
-        let key = format!("net/{family}/neigh/{INTERFACE}/base_reachable_time_ms");
-        host.namespace()
-            .sysctl(&key, &BASE_REACHABLE_MS.to_string())
-            .unwrap();
-    }
+    let host = add_host(&lab);
     // An answer would make a machine resolve the host, which is a frame that no history has.
     for machine in &machines {
         machine.set_hung(true);
@@ -196,30 +247,63 @@ fn model_of_linux_has_the_macs_of_the_real_kernel() {
     });
 
     let macs = machines.each_ref().map(Machine::mac);
-    let end_ms = elapsed_ms() + 2 * TOLERANCE_MS;
     for (ip, [first, second]) in histories {
         let steps = [(step_times[0], first), (step_times[1], second)];
-        let seen: Vec<_> = samples
-            .iter()
-            .map(|(at, entries)| (*at, entries.get(&ip).copied()))
-            .collect();
-        let mut reachable_times = (BASE_REACHABLE_MS / 2..=BASE_REACHABLE_MS * 3 / 2).step_by(250);
-        let fits = |reachable_ms| {
-            let timeline = simulate(
-                LinuxEntry::new(ip.is_ipv6(), reachable_ms),
-                macs,
-                steps,
-                end_ms,
-            );
-            seen.iter().all(|&(at, mac)| {
-                let [from, to] = [at.saturating_sub(TOLERANCE_MS), at + TOLERANCE_MS]
-                    .map(|ms| (ms / STEP_MS) as usize);
-                timeline[from..=to].contains(&mac)
-            })
-        };
-        assert!(
-            reachable_times.any(fits),
-            "{ip} after {steps:?}, with the machines {macs:?}: {seen:?}"
-        );
+        assert_model_fits(ip, macs, &steps, Traffic::Udp, &samples);
+    }
+}
+
+/// One address goes on answering TCP without replying, one stops both, and one only asks for the host.
+#[test]
+fn model_of_linux_is_confirmed_by_tcp_and_probes_after_an_ns_like_the_real_kernel() {
+    let lab = Lab::builder().udns(0).start().unwrap();
+    let [busy, stalled, asking] = [1, 2, 3].map(|number| on_link(1, number));
+    let used = [busy, stalled].concat();
+    let machines = [1, 2].map(|number| Machine::start(&lab, number, &used));
+    let host = add_host(&lab);
+    for machine in &machines {
+        // A request for the host is a frame that these histories do not have.
+        let entries = [IpAddr::from(host.ipv4()), host.ipv6().into()].map(|ip| {
+            format!(
+                "neigh replace {ip} lladdr {} dev {INTERFACE}
+",
+                host.mac()
+            )
+        });
+        machine.namespace().ip(&entries.concat()).unwrap();
+    }
+    machines[0].claim(&used);
+
+    let start = Instant::now();
+    let elapsed_ms = || start.elapsed().as_millis() as u64;
+    let connect = |ip: &IpAddr| Client::connections(host.namespace(), *ip);
+    let clients: Vec<_> = used.iter().map(connect).collect();
+    // Without confirmations, the entries would be stale by then.
+    clients[0].keep_sending_for(Duration::from_millis(2 * BASE_REACHABLE_MS));
+
+    machines[1].claim(&used);
+    machines[0].release(&used);
+    machines[0].remove_remote(&stalled);
+    let requests = asking.map(|ip| build(LinuxFrame::Request, (ip, machines[1].mac()), &host));
+    let sender = machines[1].namespace();
+    lab.send(sender, INTERFACE, &requests, Duration::ZERO)
+        .unwrap();
+    let (step_ms, end) = (elapsed_ms(), Instant::now() + LAST_PAUSE);
+    let mut samples = Vec::new();
+    while Instant::now() < end {
+        clients[0].keep_sending_for(SAMPLE_TRAFFIC);
+        samples.push((elapsed_ms(), read_entries(&host)));
+    }
+
+    let macs = machines.each_ref().map(Machine::mac);
+    let request: Step = ([false, false], &[(LinuxFrame::Request, 1)]);
+    for (addresses, step, traffic) in [
+        (busy, STEPS[0], Traffic::Tcp(u64::MAX)),
+        (stalled, STEPS[0], Traffic::Tcp(step_ms)),
+        (asking, request, Traffic::None),
+    ] {
+        for ip in addresses {
+            assert_model_fits(ip, macs, &[(step_ms, step)], traffic, &samples);
+        }
     }
 }

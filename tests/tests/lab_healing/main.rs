@@ -6,7 +6,6 @@ mod egress_ips;
 mod failovers;
 mod faults;
 mod healthy;
-mod host_entries;
 mod linux_model;
 mod lookups;
 mod no_harm;

@@ -12,7 +12,7 @@ use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
     failovers::Tap,
     healing::{self, OTHER_MAC, assert_recovered, routed_streams, status},
-    lab::{BRIDGE, BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network},
+    lab::{BRIDGE, BRIDGE_MAC, Daemon, Lab, NODE_IPV4, Network},
     responder::reply,
     rig::{Rig, eventually, is_request, now_ms},
     stale_macs::{Kind, MovingHost, Stream},
@@ -28,8 +28,6 @@ const OWNER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
 const PROXY_MAC: Mac = OTHER_MAC;
 /// The rate at which [`while_sending_udp`] sends to each address.
 const PACKETS_PER_SECOND: usize = 5;
-/// The default of `--next-hop-probe-interval`.
-const NEXT_HOP_PROBE_SECONDS: u64 = 10;
 
 fn has_destination(frame: &[u8], mac: Mac) -> bool {
     frame.starts_with(&mac.0)
@@ -50,7 +48,6 @@ fn one_way_neighbour_is_probed_once_and_two_way_neighbour_never() {
         rig.lab.node_netns().sysctl(&key, "3600").unwrap();
     }
     let tap = Tap::start(&rig.lab);
-    let start = Instant::now();
     let probes = |host: &MovingHost| -> Vec<usize> {
         let addresses = host.streams.iter().map(|(address, _)| *address);
         addresses.map(|address| tap.probes(address).len()).collect()
@@ -69,16 +66,7 @@ fn one_way_neighbour_is_probed_once_and_two_way_neighbour_never() {
     routed_stream.wait_for_exchanges(24).unwrap();
     assert_eq!(probes(&one_way), [1, 1]);
     assert_eq!(probes(&two_way), [0; 6]);
-    // The gateway gets only its routine probes, and no other address gets any.
-    let [all_probes, requests, announcements] = frames_sent(&rig);
-    let routine_probes = start.elapsed().as_secs() / NEXT_HOP_PROBE_SECONDS;
-    for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
-        let count = tap.probes(gateway).len() as u64;
-        assert!(count <= routine_probes, "{count} probes of {gateway}");
-    }
-    assert!(all_probes <= 2 + 2 * routine_probes, "{all_probes} probes");
-    assert_eq!(requests, 0);
-    assert_eq!(announcements, 0);
+    assert_eq!(frames_sent(&rig), [2, 0, 0]);
     assert_no_incident(&rig);
 }
 

@@ -3,10 +3,14 @@
 //! The shared lookup lets a UDN's gateway router (a *follower*) that has no MAC binding row use
 //! that of the default network's router (the *source*).
 
-use std::time::{Duration, Instant};
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
+    failovers::{Client, Machine, Tap, on_link},
     frames::broadcast_arp_request,
     healing::{OTHER_MAC, assert_recovered},
     lab::{Lab, NODE_IPV4, Network, PeerNode},
@@ -87,4 +91,31 @@ fn traffic_moves_to_second_mac_once_first_stops_answering() {
     // The first MAC stops answering.
     host.set_mac(OTHER_MAC).unwrap();
     assert_connects(&rig, &host);
+}
+
+#[test]
+fn new_network_reaches_twenty_replaced_servers_although_their_checks_pause() {
+    const PERIOD: Duration = Duration::from_secs(1);
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
+    let addresses: Vec<IpAddr> = (1..=10).flat_map(|host| on_link(4, host)).collect();
+    let [old, new] = [1, 2].map(|number| Machine::start(&rig.lab, number, &addresses));
+    old.set_hung(true);
+    old.claim(&addresses);
+    // The default network sends logs. After the first check, the next is half a minute away.
+    let tap = Tap::start(&rig.lab);
+    let _logs = Client::queries(&rig.lab.pod_netns(Network::DEFAULT), &addresses, PERIOD);
+    eventually("the first check of each address", || {
+        let unchecked = addresses.iter().find(|ip| tap.probes(**ip).is_empty());
+        unchecked.map_or(Ok(()), Err)
+    });
+    old.release(&addresses);
+    new.claim(&addresses);
+
+    let (pod, start) = (rig.lab.pod_netns(Network(1)), Instant::now());
+    let connect = |ip: &IpAddr| Client::connections(&pod, *ip);
+    let clients: Vec<_> = addresses.iter().map(connect).collect();
+    for (ip, client) in addresses.iter().zip(&clients) {
+        let outage = client.time_to_answer(new.signature(), start, 3 * PERIOD);
+        assert!(outage.is_some(), "{ip}");
+    }
 }

@@ -1,12 +1,19 @@
 //! Tests that the host and the pods keep or find the MAC that serves, while another MAC also
 //! answers ARP and NDP for the address.
 
-use std::time::Duration;
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use neighsteer_tests::{
     control_plane::wait_for_meter_refill,
-    failovers::two_macs::{Role, TwoMacs, assert_outages_within_limits},
-    healing::healing_agent,
+    failovers::{
+        Failover, INTERFACE, Kind,
+        two_macs::{Role, TwoMacs, assert_outages_within_limits},
+    },
+    frames::{arp_announcement, unsolicited_advertisement},
+    healing::{MAX_OUTAGE, healing_agent},
     lab::{Lab, Network},
     rig::Rig,
 };
@@ -15,6 +22,9 @@ use neighsteer_tests::{
 const TIME_TO_SERVE: Duration = Duration::from_secs(15);
 /// By this time, Linux has usually given up a former holder's MAC without the agent's help.
 const ABSENCE: Duration = Duration::from_secs(35);
+
+/// Linux keeps a MAC through a stall this long if it has answered TCP.
+const STALL: Duration = Duration::from_secs(20);
 
 /// The faults mostly wait, so they overlap on one lab. Each has its own machines and addresses.
 fn assert_traffic_stays_with_serving_mac(mode_flag: &str) {
@@ -72,4 +82,53 @@ fn traffic_stays_with_the_mac_that_serves_with_steering() {
 #[test]
 fn traffic_stays_with_the_mac_that_serves_without_steering() {
     assert_traffic_stays_with_serving_mac("--heal");
+}
+
+/// The former holder keeps the addresses and answers. The holder of a server's addresses stalls, and
+/// that of a gateway's only stops replying.
+fn assert_former_holder_gets_no_traffic(mode_flag: &str) {
+    let rig = Rig::from_lab(Lab::builder().pods_on_networks([1]).start().unwrap());
+    let _agent = healing_agent(&rig, &[mode_flag]);
+    let cases = [(1, Kind::DeadServer), (2, Kind::DeadGateway)]
+        .map(|(number, kind)| Failover::start(&rig, Network(1), number, kind));
+    for case in &cases {
+        let (holder, start) = (&case.standby, Instant::now());
+        holder.claim(&case.addresses);
+        let frames = case.addresses.map(|address| match address {
+            IpAddr::V4(ip) => arp_announcement(holder.mac(), ip),
+            IpAddr::V6(ip) => unsolicited_advertisement(holder.mac(), ip),
+        });
+        let sent = rig
+            .lab
+            .send(holder.namespace(), INTERFACE, &frames, Duration::ZERO);
+        sent.unwrap();
+        case.assert_heals(&rig, start, MAX_OUTAGE);
+    }
+    cases[0].warm_up();
+
+    let start = Instant::now();
+    cases[0].standby.set_hung(true);
+    for case in &cases {
+        case.standby.release(&case.addresses);
+    }
+    cases[0].keep_sending_for(STALL);
+    cases[0].standby.set_hung(false);
+    for case in &cases {
+        case.assert_heals(&rig, Instant::now(), MAX_OUTAGE);
+        let answers = case.clients.iter().flat_map(|client| client.answers());
+        let wrong: Vec<_> = answers
+            .filter(|answer| answer.time > start && answer.signature == case.first.signature())
+            .collect();
+        assert!(wrong.is_empty(), "{wrong:?}");
+    }
+}
+
+#[test]
+fn stalled_holder_keeps_its_address_with_steering() {
+    assert_former_holder_gets_no_traffic("--steer");
+}
+
+#[test]
+fn stalled_holder_keeps_its_address_without_steering() {
+    assert_former_holder_gets_no_traffic("--heal");
 }

@@ -2,7 +2,7 @@
 //! anything before the pods have talked for a while.
 //!
 //! About a third of the generated histories have such a move. Written histories also assert that it
-//! heals in time: within 3 s after `proxy`, 5 s after `hang` or `refuse`, and otherwise 15 s. Only
+//! heals in time: within 3 s after `proxy`, 5 s after `hang` or `refuse`, and 35 s for a virtual MAC. Only
 //! pings are timed, so with `resets` a host answers each ping with a TCP reset.
 
 use super::{Generator, ONE_CONNECTION};
@@ -10,7 +10,7 @@ use crate::twins::history::{Address, FrameKind, MacKind, Networks, Owner, Refusa
 
 /// Long enough for the agent to check a silent MAC, and to heal a plain move.
 const SHORT_TALK_SECONDS: u8 = 3;
-/// Long enough for a next hop's routine probe.
+/// Long enough for the Linux host to leave a MAC.
 const LONG_TALK_SECONDS: u8 = 12;
 /// How long nobody uses a server before it is replaced.
 const IDLE_SECONDS: u8 = 3;
@@ -56,8 +56,8 @@ impl Generator {
             kinds.push(StandIn);
         }
         let kind = self.one_of(&kinds);
-        let needs_routine_probe = matches!(kind, VirtualMac | Delivering);
-        let address = if needs_routine_probe || preferred.is_peer() || self.percent_chance(25) {
+        let hides_silence = matches!(kind, VirtualMac | Delivering);
+        let address = if hides_silence || preferred.is_peer() || self.percent_chance(25) {
             self.one_of(&[Address::Gateway4, Address::Gateway6])
         } else {
             preferred
@@ -93,7 +93,7 @@ impl Generator {
             }
         }
         self.push(Step::Move(address, last));
-        let is_long = needs_routine_probe && self.percent_chance(50);
+        let is_long = hides_silence && self.percent_chance(50);
         self.push(talk(if is_long {
             LONG_TALK_SECONDS
         } else {

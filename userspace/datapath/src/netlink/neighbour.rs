@@ -31,8 +31,6 @@ const INTERFACE: u16 = 8;
 /// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: entries in active use, which excludes
 /// stale ones.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
-/// `NUD_DELAY | NUD_PROBE`: the kernel has sent a packet to a MAC that it has not confirmed yet.
-pub(super) const UNCONFIRMED: u16 = 0x08 | 0x10;
 /// `NUD_STALE`.
 const STALE: u16 = 0x04;
 /// The states of entries whose MAC comes from frames: all with a MAC, except `NUD_PERMANENT`.

@@ -15,12 +15,12 @@ use tokio::{
     net::unix::pipe,
     sync::watch,
     task::spawn_blocking,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep},
 };
 
 use super::{
     message::split_message,
-    neighbour::{LEARNT, NEW_NEIGHBOUR, UNCONFIRMED, neighbours_in_states, parse_entry},
+    neighbour::{LEARNT, NEW_NEIGHBOUR, neighbours_in_states, parse_entry},
     socket::open,
 };
 
@@ -33,10 +33,6 @@ const MAX_BATCH: usize = 512;
 const MAX_NOTIFICATION_BYTES: usize = 1_024;
 /// The longest pause before a new subscription after an error.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The kernel sends no notification for the first packet to a new MAC, and that MAC's next reply
-/// erases the trace of it. So the entries are listed at this interval, for this long after a change.
-const USE_INTERVAL: Duration = Duration::from_millis(250);
-const USE_WINDOW: Duration = Duration::from_secs(3);
 
 type Entries = BTreeMap<IpAddr, WatchedNeighbour>;
 
@@ -47,18 +43,6 @@ pub struct WatchedNeighbour {
     pub mac: Mac,
     /// Since when the entry is known to have that MAC.
     pub since: Instant,
-    /// Whether the kernel has been seen to send a packet to that MAC, just after it replaced another.
-    pub is_used: bool,
-}
-
-impl WatchedNeighbour {
-    const fn new(mac: Mac, since: Instant) -> Self {
-        Self {
-            mac,
-            since,
-            is_used: false,
-        }
-    }
 }
 
 /// Keeps the entries that the kernel has learnt on `interface` in `entries`, until all receivers are
@@ -90,26 +74,17 @@ async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::R
     let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
     let name = Arc::clone(interface);
     let listed = spawn_blocking(move || neighbours_in_states(&name, LEARNT)).await??;
-    let now = Instant::now();
+    let since = Instant::now();
     entries.send_replace(
         listed
             .into_iter()
-            .map(|(address, mac)| (address, WatchedNeighbour::new(mac, now)))
+            .map(|(address, mac)| (address, WatchedNeighbour { mac, since }))
             .collect(),
     );
 
     let mut buffer = [0; MAX_NOTIFICATION_BYTES];
-    let (mut list_at, mut list_until) = (now, now);
     loop {
-        if Instant::now() >= list_until {
-            notifications.readable().await?;
-        } else if Instant::now() < list_at {
-            let readable = timeout_at(list_at, notifications.readable()).await;
-            readable.unwrap_or(Ok(()))?;
-        } else {
-            mark_used(interface, entries).await?;
-            list_at = Instant::now() + USE_INTERVAL;
-        }
+        notifications.readable().await?;
         if if_nametoindex(&**interface)? != index {
             return Err(io::Error::other("the interface was created again"));
         }
@@ -124,31 +99,13 @@ async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::R
                 entries.send_modify(|entries| {
                     let old = entries.remove(&address);
                     if let Some(mac) = mac.filter(|_| kind == NEW_NEIGHBOUR) {
-                        let now = Instant::now();
                         let unchanged = old.filter(|old| old.mac == mac);
-                        if old.is_some() && unchanged.is_none() {
-                            list_until = now + USE_WINDOW;
-                        }
-                        let entry = unchanged.unwrap_or(WatchedNeighbour::new(mac, now));
-                        entries.insert(address, entry);
+                        let since = unchanged.map_or_else(Instant::now, |old| old.since);
+                        entries.insert(address, WatchedNeighbour { mac, since });
                     }
                 });
             }
         }
         sleep(BATCH_PAUSE).await;
     }
-}
-
-/// Marks the entries to whose MAC the kernel has sent a packet that no reply has followed yet.
-async fn mark_used(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::Result<()> {
-    let name = Arc::clone(interface);
-    let used = spawn_blocking(move || neighbours_in_states(&name, UNCONFIRMED)).await??;
-    entries.send_modify(|entries| {
-        for (address, mac) in used {
-            if let Some(entry) = entries.get_mut(&address) {
-                entry.is_used |= entry.mac == mac;
-            }
-        }
-    });
-    Ok(())
 }

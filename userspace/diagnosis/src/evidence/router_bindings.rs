@@ -163,6 +163,12 @@ impl<'a> Bindings<'a> {
         self.table().macs(address)
     }
 
+    /// Returns each address with each of its [MACs](Self::macs). This scans every row.
+    pub fn all(self) -> impl Iterator<Item = (IpAddr, Mac)> {
+        let with_macs = move |ip| self.macs(ip).into_iter().map(move |mac| (ip, mac));
+        self.table().ips().flat_map(with_macs)
+    }
+
     /// Returns the addresses whose rows have several MACs. This scans every row.
     pub fn addresses_with_several_macs(self) -> impl Iterator<Item = IpAddr> {
         self.table()

@@ -456,7 +456,7 @@ impl Inspection<'_> {
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \
                      {protocol} is answered at that MAC; a host with a new MAC should \
-                     send {announcement}, unless the agent runs with --heal; {caveat}"
+                     send {announcement}; {caveat}"
                 ),
             )
         };

@@ -51,6 +51,8 @@ pub trait Node: View {
     fn group(&self) -> &BridgeGroup;
     /// Whether this agent steers the bridge, so that its mirror corrects the routers' rows.
     fn is_steering(&self) -> bool;
+    /// Returns how many routers receive each reply.
+    fn copies_per_reply(&self) -> usize;
     /// Returns the MAC in each router's `MAC_Binding` row for `ip`, keyed by bridge port.
     fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
     /// Whether this node answers ARP requests or NS for an address other than its node address.

@@ -118,8 +118,6 @@ pub(super) struct Candidates {
     pub(super) other_row_mac: Option<Mac>,
     /// Whether the check begins with requests to all hosts.
     pub(super) skips_unicast: bool,
-    /// Whether the candidate that replies last gets the rows, and not the first in the order.
-    pub(super) last_reply_wins: bool,
 }
 
 impl Candidates {
@@ -157,15 +155,6 @@ impl Candidates {
         Self {
             other_row_mac: others.first().copied(),
             ..Self::in_order(preferred.chain([checked]).chain(others.first().copied()))
-        }
-    }
-
-    /// The MACs between which OVN's own request to all hosts would decide.
-    pub(super) fn in_place_of_ovn(macs: impl Iterator<Item = Mac>) -> Self {
-        Self {
-            skips_unicast: true,
-            last_reply_wins: true,
-            ..Self::in_order(macs)
         }
     }
 

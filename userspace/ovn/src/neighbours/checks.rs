@@ -9,8 +9,8 @@ use neighsteer_common::ids::Mac;
 
 use super::{
     candidates::Candidates,
-    entry::{Entry, HISTORY_MS, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, Outage, RECENT_MS},
-    inputs::{ANSWER_TIMEOUT_MS, Event, Path, Trigger, View},
+    entry::{Entry, HISTORY_MS, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, Outage},
+    inputs::{ANSWER_TIMEOUT_MS, Event, Path, RECENT_MS, Trigger, View},
     next_hops::{NextHops, routed_path},
     outputs::{Class, Move, Probe, Update},
     states::State,
@@ -79,9 +79,7 @@ impl NeighbourTable {
         } else {
             schedule.checks_first_packet(path, &traffic)
         };
-        if may_start {
-            let probe = schedule.check_in_place_of_ovn(path, since);
-            let probe = probe.unwrap_or_else(|| schedule.silence_probe(path, since, &traffic));
+        if may_start && let Some(probe) = schedule.silence_probe(path, since, &traffic) {
             self.request(probe, now);
         }
     }
@@ -122,6 +120,11 @@ impl NeighbourTable {
         }
     }
 
+    /// Records a MAC that rows had when healing began. It may send no frame while it has the address.
+    pub(crate) fn note_row(&mut self, row: Path) {
+        self.other_macs.record(row, Millis::default());
+    }
+
     /// Requests a probe of a next hop, whatever its traffic.
     pub(crate) fn probe_next_hop(&mut self, (hop, mac): Path, view: &impl View, now: Millis) {
         let probe = self
@@ -131,7 +134,7 @@ impl NeighbourTable {
     }
 
     /// Requests `probe` if it is due within a second, and the table has room for its address.
-    fn request(&mut self, probe: Probe, now: Millis) {
+    pub(super) fn request(&mut self, probe: Probe, now: Millis) {
         let (ip, _) = probe.target;
         let max_entries = match probe.class {
             Class::NextHop => usize::MAX,
@@ -156,11 +159,14 @@ impl NeighbourTable {
                 continue;
             }
             entry.replaced.take_if(|replaced| now >= replaced.until);
-            if let Some(replaced) = &mut entry.replaced {
-                replaced.take_silent_stand_in(now);
-            }
             if let Some(replaced) = entry.replaced.as_mut().filter(|it| it.due <= now) {
-                let pause_ms = (now.since(replaced.at) / 4).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
+                // A host that Linux would have kept must not lose over 3 s after its return.
+                let max_pause_ms = if now < replaced.kept_until {
+                    2 * MIN_PAUSE_MS
+                } else {
+                    MAX_PAUSE_MS
+                };
+                let pause_ms = (now.since(replaced.at) / 4).clamp(MIN_PAUSE_MS, max_pause_ms);
                 replaced.due = now.after(pause_ms);
                 let probe = self.schedule(ip, entry, view, now).replaced_probe();
                 self.updates.extend(probe.map(Update::Probe));
@@ -171,11 +177,11 @@ impl NeighbourTable {
             }
         }
 
-        let interval_ms = self.next_hops.interval_ms.unwrap_or_default();
+        self.poll_shared_rows(view, now);
         for hop in self.next_hops.scan(view, now) {
             let schedule = self.schedule(hop, self.entry(hop), view, now);
             let mut macs = view.macs_in_use(hop).into_iter();
-            match macs.find(|mac| schedule.needs_periodic_check(*mac, interval_ms)) {
+            match macs.find(|mac| schedule.needs_periodic_check(*mac)) {
                 // The interval restarts when the probe is sent. Until then, each scan requests it.
                 Some(mac) => self.probe_next_hop((hop, mac), view, now),
                 None => self.next_hops.postpone(hop, now),
@@ -186,7 +192,11 @@ impl NeighbourTable {
     /// Returns when to call [`poll`](Self::poll) next, or `None` if idle.
     #[must_use]
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
-        let deadlines = [self.timers.next_deadline(), self.next_hops.next_deadline()];
+        let deadlines = [
+            self.timers.next_deadline(),
+            self.shared_rows.timers.next_deadline(),
+            self.next_hops.next_deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -209,7 +219,7 @@ impl NeighbourTable {
             _ if !self.is_healing() => return false,
             Trigger::Conflict => return false,
             Trigger::Replaced => return schedule.replaced_probe().is_some(),
-            Trigger::Silence(path, _) | Trigger::InPlaceOfOvn(path) => path,
+            Trigger::Silence(path, _) | Trigger::SharedRow(path, _) => path,
             Trigger::Interval => routed_path(ip, mac),
             Trigger::Disagreement => (ip, mac),
         };
@@ -226,7 +236,9 @@ impl NeighbourTable {
             return self.entry(ip).state.probed_mac() == Some(mac);
         }
         // A rare sender's path is not reported again soon, so its probe waits for the state's timer.
-        if let (Trigger::Silence(..), Some(not_before)) = (probe.trigger, entry.timer) {
+        if let (Trigger::Silence(..) | Trigger::SharedRow(..), Some(not_before)) =
+            (probe.trigger, entry.timer)
+        {
             self.updates.push(Update::Probe(Probe {
                 not_before,
                 ..*probe
@@ -267,7 +279,6 @@ impl NeighbourTable {
         let traffic = view.traffic(path).unwrap_or_default();
         let mut since = match probe.trigger {
             Trigger::Silence(_, since) => since,
-            Trigger::InPlaceOfOvn(_) => traffic.silent_since.unwrap_or(now),
             _ => now,
         };
         // A path stays silent while no router uses it, and that time is no outage.
@@ -275,11 +286,14 @@ impl NeighbourTable {
             since = since.max(entry.since);
         }
 
-        let mut candidates = self.schedule(ip, entry, view, now).candidates(path);
-        let lacks_owner = entry.must_resolve(mac, view, now);
+        let schedule = self.schedule(ip, entry, view, now);
+        let mut candidates = schedule.candidates(path);
+        let is_other_mac_known = schedule.is_other_mac_known(mac);
+        let lacks_owner = schedule.must_resolve(mac);
         // A proxy would reply to a unicast probe, and a MAC that has just lost another address
         // would not.
         let has_just_lost_address = traffic.answers > 0
+            && !is_other_mac_known
             && self
                 .left_at
                 .get(&mac)
@@ -288,11 +302,6 @@ impl NeighbourTable {
             candidates = Candidates::default();
         }
         candidates.skips_unicast = candidates.first() == Some(mac) && has_just_lost_address;
-        if let Trigger::InPlaceOfOvn(_) = probe.trigger {
-            let previous = view.other_claim(ip, mac).map(|claim| claim.mac);
-            candidates = Candidates::in_place_of_ovn([mac].into_iter().chain(previous));
-            entry.pace.in_place_of_ovn_at = now;
-        }
 
         let is_retry = entry
             .failed_at(mac)
@@ -320,6 +329,9 @@ impl NeighbourTable {
             class: probe.class,
             follows_one_packet: matches!(probe.trigger, Trigger::Silence(..))
                 && !traffic.is_repeated(),
+            is_final: matches!(probe.trigger, Trigger::Silence(..))
+                && is_other_mac_known
+                && candidates.first() == Some(mac),
             candidates,
         });
         entry.keep_until(now.after(HISTORY_MS));
@@ -420,7 +432,7 @@ impl NeighbourTable {
 /// Whether routers still use `mac`, and the traffic that has caused its check is still unanswered.
 fn is_check_needed(ip: IpAddr, mac: Mac, trigger: Trigger, view: &impl View, now: Millis) -> bool {
     let is_silent = match trigger {
-        Trigger::Silence(path, since) => view
+        Trigger::Silence(path, since) | Trigger::SharedRow(path, since) => view
             .traffic(path)
             .is_some_and(|traffic| traffic.is_still_silent(since, now)),
         _ => true,

@@ -7,9 +7,9 @@ use neighsteer_common::ids::Mac;
 
 use super::{
     candidates::{Announcements, Candidates, HOST_ENTRY_LAG_MS},
-    inputs::{Event, Stray, View},
+    inputs::{Event, LINUX_TIMEOUT_MS, RECENT_MS, Stray, View},
     outputs::{Class, REPLY_WINDOW_MS},
-    replaced::{Replaced, SHORT_ABSENCE_MS},
+    replaced::Replaced,
     states::State,
 };
 use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
@@ -17,8 +17,6 @@ use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 /// How long a checked address and a replaced MAC are remembered. Without the agent, routers could
 /// keep using an old MAC for this long.
 pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
-/// How long a claim is remembered, and how long a timeout of requests to all hosts stays valid.
-pub(super) const RECENT_MS: u64 = 10_000;
 /// The shortest pause between two checks of a path, and between two probes of a replaced MAC.
 pub(super) const MIN_PAUSE_MS: u64 = 1_000;
 /// The longest such pause.
@@ -61,6 +59,8 @@ pub(super) struct LastCheck {
     /// Whether a single unanswered packet has started the check, and `mac` has not failed it. Such a
     /// packet was probably one-way.
     pub(super) follows_one_packet: bool,
+    /// Whether this was the one check of a silence in which another MAC is known.
+    pub(super) is_final: bool,
     pub(super) candidates: Candidates,
 }
 
@@ -84,10 +84,6 @@ pub(super) struct Pace {
     /// The number of checks in a row that found no fault, but needed a request to all hosts. Such a
     /// check can put a proxy's MAC into rows for a moment.
     pub(super) disturbing_checks: u8,
-    /// When a move last followed an announcement or a request.
-    pub(super) followed_at: Millis,
-    /// When a request was last sent in place of OVN's own probe.
-    pub(super) in_place_of_ovn_at: Millis,
 }
 
 impl Entry {
@@ -129,13 +125,6 @@ impl Entry {
     pub(super) fn lacks_owner(&self, mac: Mac, view: &impl View) -> bool {
         self.replaced
             .is_some_and(|replaced| replaced.has_silent_successor(mac, view))
-    }
-
-    /// Whether a check of `mac` must ask all hosts, because `mac` may be a proxy's.
-    pub(super) fn must_resolve(&self, mac: Mac, view: &impl View, now: Millis) -> bool {
-        let records = self.replaced.zip(self.last_check);
-        self.lacks_owner(mac, view)
-            || records.is_some_and(|(replaced, check)| replaced.is_due_to_resolve(check.at, now))
     }
 
     /// The MAC in the host's entry, unless a stray reply has just put it there.
@@ -181,7 +170,6 @@ impl Entry {
                 if is_from_reply {
                     self.replaced = Some(self.replace(ip, (old, new), view, now));
                 } else {
-                    self.pace.followed_at = now;
                     self.replaced
                         .take_if(|replaced| !replaced.is_announced || replaced.mac == new);
                 }
@@ -215,7 +203,7 @@ impl Entry {
             _ if event == Event::CheckCancelled => {
                 self.outage.take_if(|outage| outage.failed_at.is_none());
                 if let Some(check) = &mut self.last_check {
-                    check.candidates = Candidates::default();
+                    (check.candidates, check.is_final) = (Candidates::default(), false);
                 }
             }
             _ => self.outage = None,
@@ -231,11 +219,6 @@ impl Entry {
     fn is_move_from_reply(&self, previous: State, event: Event) -> bool {
         match (previous, event) {
             (State::Checking { .. }, _) => false,
-            (State::Resolving { .. } | State::Reachable { .. }, _)
-                if self.candidates().last_reply_wins =>
-            {
-                false
-            }
             (State::Verifying { claimant, .. }, _) => {
                 self.outage.is_some() && self.announcements.last_sender() != Some(claimant)
             }
@@ -257,43 +240,48 @@ impl Entry {
         if let Some(earlier) = self.replaced.filter(|earlier| earlier.mac != new)
             && (now.since(earlier.at) < REPLY_WINDOW_MS || self.candidates().first().is_none())
         {
-            return Replaced {
-                successor_at: now,
-                silent_stand_in: Some(old).filter(|_| !earlier.is_recent(now)),
-                ..earlier
-            };
+            return earlier;
         }
         let destination = self.last_check.map_or(ip, |check| check.destination);
         let has_answered = [old, new]
             .into_iter()
             .filter_map(|mac| view.traffic((destination, mac)))
             .any(|traffic| traffic.answers > 0);
-        // A proxy would have replied during a long absence, and Linux would have given up `old`.
-        let is_given_up = self.outage.is_some_and(|outage| {
-            // Traffic that never gets answers does not show when the absence began.
-            let since = if has_answered {
+        // Traffic that never gets answers shows only that the absence began before the check.
+        let silent_since = view
+            .traffic((destination, old))
+            .and_then(|it| it.silent_since);
+        let silent_since = silent_since.filter(|_| has_answered).unwrap_or(now);
+        let since = self.outage.map_or(silent_since, |outage| {
+            if has_answered {
                 outage.since
             } else {
-                outage.checked_at
-            };
-            outage
-                .failed_at
-                .is_some_and(|at| at.since(since) > SHORT_ABSENCE_MS)
+                Millis(outage.checked_at.0.saturating_sub(RECENT_MS))
+            }
         });
+        let kept_until = since.after(LINUX_TIMEOUT_MS);
+        // A proxy would have replied during a long absence, and Linux would have given up `old`.
+        let is_given_up = self.outage.and_then(|outage| outage.failed_at) > Some(kept_until);
         Replaced {
             mac: old,
             is_announced: false,
-            is_confirmed: false,
-            silent_stand_in: None,
+            kept_until: if now < kept_until {
+                kept_until.max(now.after(RECENT_MS))
+            } else {
+                now.after(REPLY_WINDOW_MS)
+            },
             until: now.after(if is_given_up {
                 REPLY_WINDOW_MS
             } else {
                 HISTORY_MS
             }),
             at: now,
-            successor_at: now,
             answered_path: has_answered.then_some(destination),
-            due: now.after(MIN_PAUSE_MS),
+            due: now.after(if now < kept_until {
+                MIN_PAUSE_MS
+            } else {
+                REPLY_WINDOW_MS
+            }),
         }
     }
 
@@ -309,11 +297,6 @@ impl Entry {
         self.last_sender = event.sender().or(self.last_sender);
         self.announcements
             .record(ip, event, previous.probed_mac(), view, now);
-        if let (Some(replaced), Event::Reply(mac) | Event::Stray(mac, _)) =
-            (&mut self.replaced, event)
-        {
-            replaced.silent_stand_in.take_if(|silent| *silent == mac);
-        }
         match event {
             // All routers would have learnt from this frame without the agent too.
             Event::Claim(mac) if previous.check().is_none_or(|(old, _)| old != mac) => {
@@ -324,10 +307,11 @@ impl Entry {
                 self.outage = None;
                 self.pace.disturbing_checks = 0;
             }
-            // Linux would go on probing the announced MAC for some seconds.
+            // The first candidate may only be stalled, while the next one takes its place.
             Event::Timeout(mac)
-                if matches!(previous, State::Checking { old, asked, .. } if asked == mac && old != mac)
-                    && self.candidates().first() == Some(mac) =>
+                if matches!(previous, State::Checking { asked, .. } if asked == mac)
+                    && self.candidates().first() == Some(mac)
+                    && self.candidates().after(mac).is_some() =>
             {
                 self.replaced = Some(Replaced::announced(mac, now));
             }
@@ -342,7 +326,8 @@ impl Entry {
                     && previous == State::Stale
                     && asked_at.is_none_or(|at| now.since(at) > MIN_PAUSE_MS)
                 {
-                    replaced.is_confirmed = true;
+                    // The node's own request would have found the successor without the agent too.
+                    replaced.kept_until = now;
                 }
                 if self
                     .state

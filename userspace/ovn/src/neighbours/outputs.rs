@@ -11,6 +11,8 @@ use crate::base::time::Millis;
 pub(crate) const FRAME_GAP_MS: u64 = 100;
 /// Retransmission timeout for a MAC that probably works, which allows for slow hosts.
 pub(super) const SLOW_RETRANSMIT_MS: u64 = 400;
+/// Retransmission timeout of a probe that waits as long as Linux does.
+pub(crate) const LINUX_RETRANSMIT_MS: u64 = 1_000;
 /// Number of unicast probes sent to a MAC (RFC 4861, 10).
 const MAX_UNICAST_SOLICIT: u8 = 3;
 /// Window in which a reply is attributed to a preceding request. Linux delays proxy replies by up
@@ -44,6 +46,8 @@ pub enum Update {
     Moved(Move),
     /// The probes for a node's address have ended, with the MAC that replied, if any.
     Verified(IpAddr, Option<Mac>),
+    /// Whether followers without a row may use the source's, or must resolve the address themselves.
+    Shared(IpAddr, bool),
 }
 
 /// The MAC that the routers must use for an address.
@@ -171,6 +175,15 @@ impl Probe {
             not_before: now,
             frames: MAX_UNICAST_SOLICIT,
             retransmit_ms: FRAME_GAP_MS,
+        }
+    }
+
+    /// Makes the probe time out only after `ms`.
+    pub(super) const fn lasting(self, ms: u64) -> Self {
+        Self {
+            frames: (ms / LINUX_RETRANSMIT_MS) as u8,
+            retransmit_ms: LINUX_RETRANSMIT_MS,
+            ..self
         }
     }
 }

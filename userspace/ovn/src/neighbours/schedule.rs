@@ -1,6 +1,7 @@
 //! Says when an address is probed next, and how urgently.
 //!
-//! A path that its own MAC does not answer is checked at pauses that double.
+//! A MAC whose traffic is answered is left alone. A silent MAC is checked after a second, and then at
+//! pauses that double. If another MAC is known for the address, it is checked once, when Linux would.
 
 use std::{cmp::Reverse, net::IpAddr};
 
@@ -8,13 +9,16 @@ use neighsteer_common::ids::Mac;
 
 use super::{
     candidates::Candidates,
-    entry::{Entry, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS, RECENT_MS},
-    inputs::{ANSWER_TIMEOUT_MS, Path, Traffic, Trigger, View, end_of_delay},
+    entry::{Entry, LastCheck, MAX_PAUSE_MS, MIN_PAUSE_MS},
+    inputs::{
+        ANSWER_TIMEOUT_MS, LINUX_TIMEOUT_MS, Path, RECENT_MS, Traffic, Trigger, View, end_of_delay,
+    },
     next_hops::NextHops,
+    other_macs::OtherMacs,
     outputs::{Class, FRAME_GAP_MS, Probe, Rank, SLOW_RETRANSMIT_MS},
     states::State,
 };
-use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
+use crate::base::time::Millis;
 
 /// The longest pause before a next hop without any reply is checked again.
 const MAX_NEXT_HOP_RETRY_MS: u64 = 4_000;
@@ -25,10 +29,8 @@ const QUICK_RETRY_DIVISOR: u64 = 32;
 const CHECK_BURST: u64 = 8;
 /// The pause between checks of a neighbour whose checks disturb the routers' rows.
 const DISTURBING_PAUSE_MS: u64 = 60_000;
-/// The pause between requests in place of OVN's own probe, which comes after 56 to 112 s.
-const OVN_PROBE_MS: u64 = 80_000;
-/// How long Linux uses a new MAC before it probes it (`delay_first_probe_time`).
-const LINUX_DELAY_MS: u64 = 5_000;
+/// How long Linux keeps a MAC that an idle entry has: `delay_first_probe_time`, and three probes.
+const LINUX_IDLE_TIMEOUT_MS: u64 = 8_000;
 /// Number of requests sent to all hosts, and their retransmission timeout.
 const MAX_MULTICAST_SOLICIT: u8 = 2;
 const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
@@ -36,14 +38,13 @@ const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
 const MIN_TWO_WAY_ANSWERS: u32 = 3;
 /// After this many answers, traffic counts as steady when probes of equal priority are ranked.
 const MIN_STEADY_ANSWERS: u32 = 8;
-/// With this many copies, one reply takes about all of Open vSwitch's 4,096 resubmits.
-const COPIES_AT_RESUBMIT_LIMIT: usize = 60;
 
 /// One address at one moment.
 pub(super) struct Schedule<'a, V> {
     pub(super) ip: IpAddr,
     pub(super) entry: Entry,
     pub(super) next_hops: &'a NextHops,
+    pub(super) other_macs: &'a OtherMacs,
     pub(super) view: &'a V,
     pub(super) now: Millis,
 }
@@ -170,15 +171,10 @@ impl<V: View> Schedule<'_, V> {
     }
 
     /// When a path to `mac` that has been silent since `since` is due for its next check, or `None`
-    /// if it has had none in this silence, or another MAC has sent a frame since `mac` last did.
+    /// if it has had none in this silence.
     fn recheck_at(&self, mac: Mac, traffic: &Traffic, since: Millis) -> Option<Millis> {
         let check = self.entry.last_check.filter(|check| check.mac == mac)?;
-        let claim = self.view.other_claim(self.ip, mac);
-        let own_frame = self.last_learnt().filter(|(sender, _)| *sender == mac);
-        let seen_at = own_frame.map_or(check.at, |(_, at)| at.max(check.at));
-        let is_claimed =
-            self.entry.pace.disturbing_checks == 0 && claim.is_some_and(|claim| claim.at > seen_at);
-        let pause_ms = if is_claimed || traffic.is_answered_after(check.at) || check.at < since {
+        let pause_ms = if traffic.is_answered_after(check.at) || check.at < since {
             return None;
         } else if self.is_disturbed_by_checks() {
             DISTURBING_PAUSE_MS
@@ -191,23 +187,52 @@ impl<V: View> Schedule<'_, V> {
             // A pause as long as the silence before the last check doubles each time.
             check.at.since(since).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS)
         };
-        // Linux probes a new MAC after a delay. A check during that delay cancels Linux's probe, so
-        // another check takes its place.
-        let host_changed_at = claim.and(self.view.host_entry(self.ip)).map(|(_, at)| at);
-        let followed_at = self.entry.pace.followed_at;
-        let new_at = followed_at.max(host_changed_at.unwrap_or_default());
-        let linux_probe_at = new_at.after(LINUX_DELAY_MS);
-        let due = check.at.after(pause_ms);
-        // A move comes just after the check that has led to it.
-        let is_during_delay = new_at.since(check.at) < MIN_PAUSE_MS && check.at < linux_probe_at;
-        if is_during_delay && !self.is_disturbed_by_checks() {
-            return Some(due.min(linux_probe_at));
-        }
-        Some(due)
+        Some(check.at.after(pause_ms))
     }
 
-    /// Returns the probe that starts the next check of a path that has been silent since `since`.
-    pub(super) fn silence_probe(&self, path: Path, since: Millis, traffic: &Traffic) -> Probe {
+    /// Whether a request to all hosts could give the address to a former holder or a proxy, while
+    /// `mac` is only stalled.
+    pub(super) fn is_other_mac_known(&self, mac: Mac) -> bool {
+        let Self { ip, view, now, .. } = *self;
+        let (destination, _) = self.next_hops.deciding_path(ip, (ip, mac), view, now);
+        self.other_macs.is_known((ip, mac), destination, view)
+    }
+
+    /// Whether a check of `mac` must ask all hosts, because it may be a proxy that stands in for the owner.
+    pub(super) fn must_resolve(&self, mac: Mac) -> bool {
+        let records = self.entry.replaced.zip(self.entry.last_check);
+        let is_due = records.is_some_and(|(it, check)| it.is_due_to_resolve(check.at, self.now));
+        (is_due || self.entry.lacks_owner(mac, self.view)) && !self.is_other_mac_known(mac)
+    }
+
+    /// Returns the one check of a silence in which another MAC is known, or `None` after it. Further
+    /// replies would keep the row fresh, and so keep OVN from its own probe.
+    fn final_probe(&self, mut probe: Probe, since: Millis) -> Option<Probe> {
+        let (_, mac) = probe.target;
+        // A path stays silent while no router uses it, so a MAC that is announced again starts anew.
+        let own_frame = self.last_learnt().filter(|(sender, _)| *sender == mac);
+        let since = own_frame.map_or(since, |(_, at)| at.max(since));
+        let is_done = |check: LastCheck| check.mac == mac && check.is_final && check.at >= since;
+        if self.entry.last_check.is_some_and(is_done) {
+            return None;
+        }
+        probe.not_before = since.after(LINUX_TIMEOUT_MS);
+        probe.retransmit_ms = SLOW_RETRANSMIT_MS;
+        // The path was idle, or the other MAC is new. So the fault may be much younger than the silence.
+        if probe.not_before < self.now {
+            probe = probe.lasting(LINUX_IDLE_TIMEOUT_MS);
+        }
+        Some(probe)
+    }
+
+    /// Returns the probe that starts the next check of a path that has been silent since `since`, if
+    /// it gets one.
+    pub(super) fn silence_probe(
+        &self,
+        path: Path,
+        since: Millis,
+        traffic: &Traffic,
+    ) -> Option<Probe> {
         let Self { ip, entry, now, .. } = *self;
         let (_, mac) = path;
         let is_next_hop = self.next_hops.has_mac(ip, mac);
@@ -224,7 +249,7 @@ impl<V: View> Schedule<'_, V> {
                 Class::Interrupted
             };
             probe.rank = Rank::SteadyTraffic(newest_first);
-            return probe;
+            return Some(probe);
         }
         if let Some(retry_at) = self.retry_at(mac, traffic) {
             probe.not_before = retry_at;
@@ -232,17 +257,16 @@ impl<V: View> Schedule<'_, V> {
             if is_next_hop {
                 probe.rank = Rank::SteadyTraffic(newest_first);
             }
-            return probe;
+            return Some(probe);
         }
-        if entry.must_resolve(mac, self.view, now)
+        if self.must_resolve(mac)
             && let (Some(check), Some(replaced)) = (entry.last_check, entry.replaced)
         {
             // The replaced host may be back and ignore unicast probes, or be back at a new MAC.
-            let pause_ms =
-                (check.at.since(replaced.successor_at) / 8).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
+            let pause_ms = (check.at.since(replaced.at) / 8).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
             probe.not_before = check.at.after(pause_ms);
             probe.class = Class::Conflict;
-            return probe;
+            return Some(probe);
         }
 
         let recheck_at = self.recheck_at(mac, traffic, since);
@@ -278,87 +302,23 @@ impl<V: View> Schedule<'_, V> {
         } else {
             SLOW_RETRANSMIT_MS
         };
-        probe
-    }
-
-    /// Returns the check that stands in for OVN's own probe of a silent `path`, if it is due.
-    ///
-    /// The replies to our probes keep the row fresh, so OVN does not ask all hosts. That matters only
-    /// if the MAC has taken the address from one that answered. If the host uses the address, the
-    /// replies to its probes keep the row fresh without the agent too.
-    pub(super) fn check_in_place_of_ovn(&self, path: Path, since: Millis) -> Option<Probe> {
-        let Self {
-            ip,
-            entry,
-            view,
-            now,
-            ..
-        } = *self;
-        let (destination, mac) = self.next_hops.deciding_path(ip, path, view, now);
-        let check = entry.last_check.filter(|check| check.mac == mac)?;
-        let announced_at = entry.announcements.latest(ip, view).map(|(_, at)| at);
-        let start = since
-            .max(entry.pace.in_place_of_ovn_at)
-            .max(entry.pace.followed_at);
-        if now.since(start.max(announced_at.unwrap_or_default())) < OVN_PROBE_MS
-            || now.since(check.at) > MAX_PAUSE_MS + MIN_PAUSE_MS
+        if self.is_other_mac_known(mac)
+            && !self
+                .other_macs
+                .has_failed_since((ip, mac), since, self.view)
         {
-            return None;
+            return self.final_probe(probe, since);
         }
-        let answered_at = |mac| view.traffic((destination, mac))?.answered_at;
-        let previous_answer = answered_at(view.other_claim(ip, mac)?.mac)?;
-        // Every host has an entry for its gateway, so for a next hop only a known use counts.
-        let is_probed_by_host = if self.next_hops.contains(ip) {
-            view.is_used_by_host(ip)
-        } else {
-            view.host_entry(ip).is_some()
-        };
-        let is_due = entry.is_idle()
-            && entry.failed_at(mac).is_none()
-            && answered_at(mac).is_none_or(|at| at < previous_answer)
-            && view.macs_in_use(ip).len() == 1
-            && !is_probed_by_host
-            && view.static_binding(ip).is_none();
-        is_due.then(|| Probe::new((ip, mac), Trigger::InPlaceOfOvn(path), Class::Conflict, now))
+        Some(probe)
     }
 
-    /// Whether the MAC of a due next hop is in use, and a probe would not cost too much.
-    pub(super) fn needs_periodic_check(&self, mac: Mac, interval_ms: u64) -> bool {
-        let Self {
-            ip,
-            entry,
-            view,
-            now,
-            ..
-        } = *self;
-        let is_recent = |at| now.since(at) < interval_ms.max(RECENT_MS);
-        let traffic = || {
-            self.next_hops
-                .paths((ip, mac))
-                .map(|path| view.traffic(path))
-        };
-        // Without evidence, any next hop with a row may be in use.
-        if !traffic().any(|seen| seen.is_none_or(|seen| is_recent(seen.sent_at))) {
-            return false;
-        }
-
-        let is_costly =
-            self.is_disturbed_by_checks() || view.copies_per_reply() >= COPIES_AT_RESUBMIT_LIMIT;
-        let is_answered = || {
-            traffic().any(|seen| {
-                seen.and_then(|seen| seen.answered_at)
-                    .is_some_and(is_recent)
-            })
-        };
-        let pause_ms = if !is_costly || entry.failed_at(mac).is_some() {
-            0
-        } else if is_answered() {
-            BINDING_AGE_MS
-        } else {
-            DISTURBING_PAUSE_MS
-        };
-        let has_paused = |check: LastCheck| now.since(check.at) >= pause_ms;
-        entry.last_check.is_none_or(has_paused)
+    /// Whether a due next hop gets its periodic probe. Only an uplink without evidence needs that.
+    pub(super) fn needs_periodic_check(&self, mac: Mac) -> bool {
+        let has_paused = |check: LastCheck| self.now.since(check.at) >= DISTURBING_PAUSE_MS;
+        self.view.traffic((self.ip, mac)).is_none()
+            && (!self.is_disturbed_by_checks()
+                || self.entry.failed_at(mac).is_some()
+                || self.entry.last_check.is_none_or(has_paused))
     }
 
     /// Returns the periodic probe of a next hop.
@@ -371,8 +331,19 @@ impl<V: View> Schedule<'_, V> {
         }
         if self.entry.state == (State::Failed { old: mac }) {
             probe.frames = 1;
+        } else if self.is_other_mac_known(mac) {
+            probe = probe.lasting(LINUX_TIMEOUT_MS);
         }
         probe
+    }
+
+    /// Whether a router or the host may have learnt `mac`. Static bindings follow no frame.
+    fn is_used(&self, mac: Mac) -> bool {
+        let Self { ip, view, .. } = *self;
+        // A DPU sees neither the traffic nor the host's entry.
+        let is_hosts = view.host_entry(ip).is_some_and(|(own, _)| own == mac)
+            || view.traffic((ip, mac)).is_none();
+        view.static_binding(ip).is_none() && (is_hosts || view.macs_in_use(ip).contains(&mac))
     }
 
     /// Returns the probe that the entry's state waits for, if any.
@@ -395,6 +366,9 @@ impl<V: View> Schedule<'_, V> {
         probe.rank = Rank::Started(entry.outage.map_or(now, |outage| outage.since));
         if mac == Mac::BROADCAST {
             (probe.frames, probe.retransmit_ms) = (MAX_MULTICAST_SOLICIT, MULTICAST_RETRANSMIT_MS);
+        } else if mac != old && self.is_used(mac) {
+            // If this MAC is only stalled, the next candidate's reply would take its senders too.
+            probe = probe.lasting(LINUX_TIMEOUT_MS);
         }
         Some(probe)
     }
@@ -415,7 +389,7 @@ impl<V: View> Schedule<'_, V> {
         let mut successors = self.view.macs_in_use(self.ip);
         successors.remove(&replaced.mac);
         let is_silent = |successor: &Mac| {
-            replaced.is_recent(self.now)
+            self.now < replaced.kept_until
                 || replaced.answered_path.is_none()
                 || replaced.has_silent_successor(*successor, self.view)
         };
@@ -447,10 +421,6 @@ impl<V: View> Schedule<'_, V> {
             let position = candidates.position(mac).unwrap_or(usize::MAX);
             (position, self.next_hops.is_other_router(self.ip, mac))
         };
-        if candidates.last_reply_wins {
-            mac != earlier && candidates.position(mac).is_some()
-        } else {
-            rank(mac) < rank(earlier)
-        }
+        rank(mac) < rank(earlier)
     }
 }

@@ -5,11 +5,13 @@ use std::{collections::BTreeMap, mem, net::IpAddr};
 use neighsteer_common::ids::Mac;
 
 use super::{
-    entry::{Entry, RECENT_MS},
-    inputs::{Event, StaticBinding, Stray, View},
+    entry::Entry,
+    inputs::{Event, RECENT_MS, StaticBinding, Stray, View},
     next_hops::NextHops,
+    other_macs::OtherMacs,
     outputs::{Decision, Move, REPLY_WINDOW_MS, Update},
     schedule::Schedule,
+    shared_rows::SharedRows,
     states::{State, TIMER_REPEAT_MS},
     transitions::{self, Facts},
 };
@@ -33,6 +35,8 @@ pub struct NeighbourTable {
     /// The number of entries whose decision is pinned.
     pinned: usize,
     pub(super) next_hops: NextHops,
+    pub(super) other_macs: OtherMacs,
+    pub(super) shared_rows: SharedRows,
     /// The address that last moved away from each MAC, and when, within [`RECENT_MS`].
     pub(super) left_at: BTreeMap<Mac, (IpAddr, Millis)>,
     pub(super) updates: Vec<Update>,
@@ -70,6 +74,8 @@ impl NeighbourTable {
             }
         };
         let facts = self.facts(ip, &entry, event, mac, view, now);
+        self.updates.extend(self.shared_rows.on_event(ip, seen));
+        self.record_liveness(ip, &entry, event, &facts, view);
 
         // A reply to any request counts as the reply to our periodic probe.
         if let Some(mac) = seen.replier().and(event.sender())
@@ -106,6 +112,42 @@ impl NeighbourTable {
         // would otherwise resolve the next MAC themselves. A request for the node misses them.
         if was_repaired && !facts.is_mirrored && matches!(seen, Event::Claim(_)) {
             self.check_outdated_rows(ip, |_| true, view, now);
+        }
+    }
+
+    /// Records which MACs `event` shows to be dead or alive.
+    fn record_liveness(
+        &mut self,
+        ip: IpAddr,
+        entry: &Entry,
+        event: Event,
+        facts: &Facts,
+        view: &impl View,
+    ) {
+        if let Event::Timeout(mac) = event
+            && mac != Mac::BROADCAST
+            && entry.state.probed_mac() == Some(mac)
+        {
+            self.other_macs.record((ip, mac), facts.now);
+        }
+        if let Some(sender) = event.sender() {
+            self.other_macs.on_frame((ip, sender));
+        }
+        if event.replier().is_none() {
+            return;
+        }
+        if let (State::Resolving { .. }, Some(at)) = (entry.state, entry.requested_at) {
+            self.other_macs.record((ip, Mac::BROADCAST), at);
+        }
+        // The address has moved back, and the replaced MAC's probe has overtaken the successor's check.
+        if facts.is_back
+            && let Some(successor) = facts.mac
+            && let Some(destination) = entry.replaced.and_then(|it| it.answered_path)
+            && let Some(traffic) = view.traffic((destination, successor))
+            && traffic.answers > 0
+            && traffic.silent_since.is_some()
+        {
+            self.other_macs.record((ip, successor), facts.now);
         }
     }
 
@@ -167,13 +209,21 @@ impl NeighbourTable {
         });
         let schedule = self.schedule(ip, *entry, view, now);
         let replier = event.replier();
+        let timed_out_path = match (event, entry.last_check) {
+            (Event::Timeout(mac), Some(check)) => Some((check.destination, mac)),
+            _ => None,
+        };
         Facts {
             now,
             elapsed_ms: now.since(entry.since),
             mac,
             is_mirrored: event.sender().is_some_and(|mac| view.is_mirrored(ip, mac)),
             is_settled: event == Event::Timer && mac.is_none_or(is_settled),
-            has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS),
+            has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS)
+                || self.shared_rows.is_unshared(ip),
+            is_answered: timed_out_path
+                .and_then(|path| view.traffic(path))
+                .is_some_and(|traffic| traffic.is_answered(now)),
             // With static bindings, the source's row does not show which MAC the followers use.
             is_back: replier
                 .zip(binding.map(|binding| binding.mac).or(mac))
@@ -284,6 +334,7 @@ impl NeighbourTable {
             ip,
             entry,
             next_hops: &self.next_hops,
+            other_macs: &self.other_macs,
             view,
             now,
         }

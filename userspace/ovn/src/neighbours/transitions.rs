@@ -16,11 +16,11 @@
 //! | probing, checking, resolving | an announcement carries another MAC | kept, with that MAC |
 //! | probing | timeout | moved |
 //! | checking | the asked MAC replies | moved if routers have another MAC, else stale |
-//! | checking | timeout | checking the next candidate; resolving after the last |
+//! | checking | timeout | stale if the MAC answers traffic; checking the next candidate; resolving after the last |
 //! | resolving | the old MAC replies | reachable |
 //! | resolving | another MAC replies, and the old one does not follow | moved |
 //! | resolving | timeout | failed |
-//! | failed | a late reply carries another MAC | moved |
+//! | failed; stale if the row is not shared | a late reply carries another MAC | moved |
 //! | reachable, moved | a more likely owner replies | moved |
 //! | reachable | the timer fires | stale; kept if another MAC has replied too |
 //! | kept | OVN writes the rejected MAC, a second or more later | probing |
@@ -80,8 +80,10 @@ pub(super) struct Facts {
     pub(super) is_mirrored: bool,
     /// Whether no row waits for the state's decision any more. Only known for [`Timer`].
     pub(super) is_settled: bool,
-    /// Whether a request to all hosts has just had no reply at all.
+    /// Whether a request to all hosts has just had no reply at all, or the MAC is no longer shared.
     pub(super) has_failed: bool,
+    /// Whether the MAC that has timed out answers its traffic.
+    pub(super) is_answered: bool,
     /// Whether the sender has lost the address, and gets it back.
     pub(super) is_back: bool,
     /// The MACs of the last check.
@@ -192,6 +194,8 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
         (Failed { old } | Probing { old, .. } | Checking { old, .. }, StrayFrame(new, Stray::Reply))
         | (Resolving { old, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
             if facts.has_failed && new != old => Moved { old, new },
+        (Stale, StrayFrame(new, Stray::Reply))
+            if facts.has_failed && is_other(new) => Moved { old: facts.mac?, new },
 
         (Probing { old, rival }, _) => next_while_probing(old, rival, event, facts)?,
         (Checking { old, asked, trigger, pinned }, _) => {
@@ -305,6 +309,8 @@ fn next_while_checking(
         // The sender replies to another request, and may be a proxy. So `old` is not rejected.
         Reply(mac) => claimed(mac),
         StrayFrame(mac, frame) => facts.probe(in_use, mac, frame),
+        // The MAC forwards, although it ignores ARP or NDP. Another MAC's reply would replace it.
+        Timeout(mac) if mac == asked && facts.is_answered => unchanged,
         Timeout(mac) if mac == asked => match facts.candidates.after(asked) {
             Some(asked) => Checking { old, asked, trigger, pinned },
             None => Resolving { old, trigger, replier: None },

@@ -113,7 +113,11 @@ impl Driver {
         let bridges: Vec<_> = groups.map(|group| Arc::clone(&group.bridge)).collect();
         for bridge in bridges {
             self.feed_table(&bridge, |healer, node, now| {
-                let addresses = node.doubtful_addresses(healer.has_just_started(now), now);
+                let is_start = healer.has_just_started(now);
+                if is_start {
+                    node.rows().for_each(|row| healer.note_row(row));
+                }
+                let addresses = node.doubtful_addresses(is_start, now);
                 healer.compare_rows(addresses, node, now);
             });
         }
@@ -198,6 +202,17 @@ impl Driver {
                     resolved.insert(ip, mac);
                 }
                 Update::Verified(ip, replier) => verified.push((ip, replier)),
+                Update::Shared(ip, is_shared) => {
+                    // The resolver must not answer with a reply from before the silence either.
+                    if !is_shared {
+                        self.resolvers
+                            .send_row_event(Some(bridge), RowEvent::Deleted(ip));
+                    }
+                    let mirrors = self.mirrors.as_mut();
+                    if let Some(mirror) = mirrors.and_then(|all| all.for_bridge_mut(bridge)) {
+                        mirror.set_shared(ip, is_shared);
+                    }
+                }
                 // The healer handles these itself.
                 Update::Probe(_) | Update::Cancel(_) | Update::Moved(_) => {}
             }

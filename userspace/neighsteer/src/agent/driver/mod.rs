@@ -152,7 +152,7 @@ impl Driver {
                     }
                 }
                 event = self.health_checks.next(), if self.mirrors.is_some() => self.on_health_event(event),
-                () = self.lookup.changed() => self.apply_lookup_report(),
+                first_packets = self.lookup.changed() => self.on_lookup_changed(first_packets),
                 result = or_pending(self.nodes.as_mut().map(NodeBindings::next)) => {
                     let needs_replan = result?;
                     if needs_replan {

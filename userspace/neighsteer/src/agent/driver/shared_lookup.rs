@@ -5,7 +5,7 @@
 //! to another MAC, or excludes it (`None`). A muted follower has no room for more rows, so its
 //! lookups send no packet-ins.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_ovn::{
     mirroring::{
@@ -68,6 +68,15 @@ impl Driver {
                 group.continue_without_mirror();
             }
         });
+    }
+
+    pub(super) fn on_lookup_changed(&mut self, first_packets: Vec<(Arc<str>, IpAddr)>) {
+        if first_packets.is_empty() {
+            self.apply_lookup_report();
+        }
+        for (bridge, ip) in first_packets {
+            self.feed_table(&bridge, |healer, _, now| healer.on_first_lookup(ip, now));
+        }
     }
 
     pub(super) fn apply_lookup_report(&mut self) {

@@ -53,7 +53,7 @@ pub(super) struct Evidence {
     /// Whether the last read stopped before the ring buffer was empty.
     has_backlog: bool,
     /// Whether the program sees the traffic in both directions.
-    tracks_paths: bool,
+    pub(super) tracks_paths: bool,
     /// The host's port and its neighbour entries. Dropping this ends the task that reads them.
     host_entries: Option<(Arc<str>, watch::Receiver<HostEntries>)>,
 }
@@ -105,19 +105,9 @@ impl Evidence {
 
     /// Returns the MAC in the host's entry, and when it got there.
     pub(super) fn host_entry(&self, ip: IpAddr) -> Option<(Mac, Millis)> {
-        let entry = self.watched_neighbour(ip)?;
-        Some((entry.mac, self.clock.time_of(entry.since.into_std())))
-    }
-
-    /// Whether the host is known to have sent a packet to the MAC in its entry.
-    pub(super) fn is_used_by_host(&self, ip: IpAddr) -> bool {
-        self.watched_neighbour(ip)
-            .is_some_and(|entry| entry.is_used)
-    }
-
-    fn watched_neighbour(&self, ip: IpAddr) -> Option<WatchedNeighbour> {
         let (_, entries) = self.host_entries.as_ref()?;
-        entries.borrow().get(&ip).copied()
+        let entry = *entries.borrow().get(&ip)?;
+        Some((entry.mac, self.clock.time_of(entry.since.into_std())))
     }
 
     /// Reopens the uplink's maps if they have changed, and configures which traffic the program

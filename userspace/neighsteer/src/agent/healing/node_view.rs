@@ -96,6 +96,12 @@ impl NodeView<'_> {
         addresses
     }
 
+    /// Returns each address with each other host's MAC that its rows have. This scans every row.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Path> {
+        let rows = self.bindings.into_iter().flat_map(Bindings::all);
+        rows.filter(|(_, mac)| *mac != self.group.bridge_mac)
+    }
+
     fn has_snat_rule(&self, ip: IpAddr) -> bool {
         self.snat_addresses
             .get_or_init(|| self.inputs.routing.snat_addresses(self.group))
@@ -180,6 +186,13 @@ impl View for NodeView<'_> {
         self.group.on_link.is_next_hop(ip)
     }
 
+    fn claimants(&self, ip: IpAddr) -> Vec<(Mac, Millis)> {
+        let claims = self.inputs.monitor.claims(self.group, ip);
+        claims
+            .filter(|(mac, _)| *mac != self.group.bridge_mac)
+            .collect()
+    }
+
     fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim> {
         self.inputs.monitor.other_claim(self.group, ip, mac)
     }
@@ -188,14 +201,16 @@ impl View for NodeView<'_> {
         self.evidence.host_entry(ip)
     }
 
-    fn is_used_by_host(&self, ip: IpAddr) -> bool {
-        self.evidence.is_used_by_host(ip)
-    }
-
     fn last_announcement(&self, ip: IpAddr) -> Option<Announcement> {
         // This node announces its EgressIPs, but would never reply to its own probe.
         let announcement = self.inputs.monitor.last_announcement(self.group, ip);
         announcement.filter(|announcement| announcement.mac != self.group.bridge_mac)
+    }
+}
+
+impl Node for NodeView<'_> {
+    fn group(&self) -> &BridgeGroup {
+        self.group
     }
 
     fn copies_per_reply(&self) -> usize {
@@ -205,12 +220,6 @@ impl View for NodeView<'_> {
         } else {
             self.group.followers.len() + 1
         }
-    }
-}
-
-impl Node for NodeView<'_> {
-    fn group(&self) -> &BridgeGroup {
-        self.group
     }
 
     fn is_steering(&self) -> bool {

@@ -35,8 +35,8 @@ use crate::agent::config::{
 pub(crate) struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
-    /// Heal stale MACs: probe next hops in use and silent neighbours, and announce EgressIPs that
-    /// receive no replies. Without --steer, this writes no flows or rows [default: on if the agent
+    /// Heal stale MACs: probe neighbours whose traffic gets no answer, and announce such EgressIPs
+    /// if the API server assigns them to this node. Without --steer, this writes no flows or rows [default: on if the agent
     /// steers]
     #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
     heal: Option<bool>,
@@ -106,7 +106,7 @@ pub(crate) struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     check_interval: u64,
-    /// How long after its last ARP or NDP reply healing probes a next hop in use, from 1s to 5m
+    /// How often healing probes a next hop if the agent cannot see the traffic, as with hardware offload or DPDK, from 1s to 5m
     #[arg(
         long,
         env = "NEIGHSTEER_NEXT_HOP_PROBE_INTERVAL",

@@ -12,6 +12,7 @@ pub(super) struct Host {
     pub(super) mac: Mac,
     pub(super) delay_ms: u64,
     pub(super) ignores_unicast: bool,
+    pub(super) ignores_broadcast: bool,
     pub(super) answers_packets: bool,
 }
 
@@ -22,6 +23,7 @@ impl Host {
             mac,
             delay_ms: 0,
             ignores_unicast: false,
+            ignores_broadcast: false,
             answers_packets: true,
         }
     }
@@ -33,6 +35,12 @@ impl Host {
             answers_packets: false,
             ..Self::two_way(mac)
         }
+    }
+
+    /// Whether the host replies to a request to `destination`, which may be the broadcast MAC.
+    pub(super) fn replies_to(self, destination: Mac) -> bool {
+        (destination == Mac::BROADCAST && !self.ignores_broadcast)
+            || (destination == self.mac && !self.ignores_unicast)
     }
 
     pub(super) const fn with_delay(self, delay_ms: u64) -> Self {

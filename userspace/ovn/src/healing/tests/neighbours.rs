@@ -42,7 +42,7 @@ fn replaced_mac_is_probed_only_briefly_if_its_successor_answers() {
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
         world.advance_ms(2_100);
-        assert!(world.frames_in(10_000).len() <= 8);
+        assert!(world.frames_in(33_000).len() <= 19);
         assert_eq!(world.frames_in(700_000), []);
         assert!(
             world
@@ -86,14 +86,24 @@ fn move_after_a_stray_request_ends_probes_of_a_mac_that_was_just_replaced() {
 
 #[test]
 fn flapping_host_is_healed_after_every_move() {
-    for mode in MODES {
+    // If the replaced MAC's probe finds it back before its successor is silent, both count as live.
+    for (mode, (limit_ms, pause_ms)) in MODES
+        .into_iter()
+        .flat_map(|mode| [(2_500, 35_000), (36_000, 2_500)].map(|times| (mode, times)))
+    {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         for mac in [NEW_MAC, OLD_MAC].repeat(8) {
             world.hosts.insert(HOST, vec![Host::two_way(mac)]);
-            world.advance_ms(2_500);
-            assert!(world.all_rows_have(HOST, mac));
-            world.advance_ms(2_500);
+            let deadline = world.now.after(limit_ms);
+            while !world.all_rows_have(HOST, mac) {
+                assert!(
+                    world.now < deadline,
+                    "{mode:?}, after pauses of {pause_ms} ms"
+                );
+                world.step();
+            }
+            world.advance_ms(pause_ms);
         }
     }
 }
@@ -168,7 +178,7 @@ fn announcement_of_silent_mac_is_no_reply() {
 }
 
 #[test]
-fn claim_from_new_mac_triggers_early_probe() {
+fn claim_that_routers_do_not_learn_from_is_followed_when_linux_would_ask() {
     for mode in MODES {
         let mut world = World::with_neighbour(mode, HOST, Host::arp_only(OLD_MAC));
         world.advance_ms(10_000);
@@ -182,6 +192,7 @@ fn claim_from_new_mac_triggers_early_probe() {
                 is_local: false,
             },
         );
+        assert_eq!(world.frames_in(22_000), []);
         world.advance_ms(4_000);
         assert!(world.all_rows_have(HOST, NEW_MAC));
     }
@@ -279,7 +290,7 @@ fn no_row_is_written_back_after_a_reply() {
     let source = world.node.group.source.ofport;
     let rows = world.node.rows.get_mut(&HOST).unwrap();
     rows.insert(source, NEW_MAC);
-    world.advance_ms(2_000);
+    world.advance_ms(35_000);
     world.advance_and_watch(20_000, |world| assert!(world.all_rows_have(HOST, OLD_MAC)));
 }
 
@@ -503,7 +514,7 @@ fn former_holder_that_replies_but_does_not_serve_gets_no_rows() {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW_MAC)]);
-        world.advance_ms(20_000);
+        world.advance_ms(35_000);
         world
             .hosts
             .insert(HOST, vec![Host::two_way(NEW_MAC), Host::arp_only(OLD_MAC)]);
@@ -520,7 +531,7 @@ fn proxy_that_answers_the_traffic_keeps_the_rows() {
         let mut world = World::with_neighbour(mode, HOST, Host::two_way(OLD_MAC));
         world.advance_ms(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(PROXY_MAC)]);
-        world.advance_ms(12_000);
+        world.advance_ms(35_000);
         world
             .hosts
             .insert(HOST, vec![Host::two_way(PROXY_MAC), Host::two_way(OLD_MAC)]);

@@ -1,4 +1,4 @@
-//! Tests the periodic probes of next hops, and the moves that only they find.
+//! Tests that a next hop gets periodic probes only if the uplink gives no evidence.
 
 use super::*;
 
@@ -9,22 +9,30 @@ fn requests_to_all(frames: &[Frame]) -> usize {
         .count()
 }
 
+/// A steered world whose uplink gives no evidence.
+fn offloaded(gateway: Host) -> World {
+    let mut world = World::with_neighbour(Mode::Steering, GATEWAY, gateway);
+    world.node.has_evidence = false;
+    world
+}
+
 #[test]
-fn next_hop_in_use_gets_six_probes_a_minute() {
-    // The second gateway has a virtual MAC, and answers from another one.
-    for host in [Host::two_way(OLD_MAC), Host::arp_only(OLD_MAC)] {
+fn next_hop_gets_no_probe_if_it_answers_and_two_a_minute_with_a_virtual_mac() {
+    for (host, probes) in [(Host::two_way(OLD_MAC), 0), (Host::arp_only(OLD_MAC), 20)] {
         for mode in MODES {
             let mut world = World::with_neighbour(mode, GATEWAY, host);
-            let frames = world.frames_in(600_000);
-            assert!((57..=63).contains(&frames.len()), "{}", frames.len());
-            assert_eq!(requests_to_all(&frames), 0);
-            assert!(
-                world.node.rows[&GATEWAY]
-                    .values()
-                    .all(|mac| *mac == OLD_MAC)
-            );
+            let expected = vec![Frame::Probe(GATEWAY, OLD_MAC); probes];
+            assert_eq!(world.frames_in(595_000), expected);
         }
     }
+}
+
+#[test]
+fn next_hop_without_evidence_gets_six_probes_a_minute() {
+    let mut world = offloaded(Host::two_way(OLD_MAC));
+    let frames = world.frames_in(600_000);
+    assert!((57..=63).contains(&frames.len()), "{}", frames.len());
+    assert_eq!(requests_to_all(&frames), 0);
 }
 
 #[test]
@@ -41,39 +49,34 @@ fn idle_next_hop_is_not_probed() {
 /// Hundreds of nodes share a gateway that limits its rate of ARP.
 #[test]
 fn reply_to_another_request_replaces_our_probe() {
-    for mode in MODES {
-        let mut world = World::with_neighbour(mode, GATEWAY, Host::two_way(OLD_MAC));
-        for _ in 0..20 {
-            assert_eq!(world.frames_in(8_000), []);
-            world.receive(GATEWAY, Event::Reply(OLD_MAC));
-        }
+    let mut world = offloaded(Host::two_way(OLD_MAC));
+    for _ in 0..20 {
+        assert_eq!(world.frames_in(8_000), []);
+        world.receive(GATEWAY, Event::Reply(OLD_MAC));
     }
 }
 
 #[test]
 fn announcements_do_not_replace_probes() {
-    for mode in MODES {
-        let mut world = World::with_neighbour(mode, GATEWAY, Host::two_way(OLD_MAC));
-        for _ in 0..12 {
-            world.advance_ms(5_000);
-            world.receive(GATEWAY, Event::Claim(OLD_MAC));
-        }
-        assert!(world.sent_frames.len() >= 5, "{:?}", world.sent_frames);
+    let mut world = offloaded(Host::two_way(OLD_MAC));
+    for _ in 0..12 {
+        world.advance_ms(5_000);
+        world.receive(GATEWAY, Event::Claim(OLD_MAC));
     }
+    assert!(world.sent_frames.len() >= 5, "{:?}", world.sent_frames);
 }
 
 #[test]
 fn gateway_that_ignores_unicast_gets_a_request_to_all_hosts_at_most_once_a_minute() {
-    for (host, max_requests) in [(Host::arp_only(OLD_MAC), 10), (Host::two_way(OLD_MAC), 2)] {
-        for mode in MODES {
-            let mut world = World::with_neighbour(mode, GATEWAY, host.ignoring_unicast());
-            let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
-            world.hosts.get_mut(&GATEWAY).unwrap().push(proxy);
-            world.advance_ms(30_000);
-            let requests = requests_to_all(&world.frames_in(600_000));
-            assert!((1..=max_requests).contains(&requests), "{requests}");
-            assert_eq!(world.repairs, []);
-        }
+    let gateway = Host::arp_only(OLD_MAC).ignoring_unicast();
+    let with_evidence = MODES.map(|mode| World::with_neighbour(mode, GATEWAY, gateway));
+    for mut world in with_evidence.into_iter().chain([offloaded(gateway)]) {
+        let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
+        world.hosts.get_mut(&GATEWAY).unwrap().push(proxy);
+        world.advance_ms(30_000);
+        let requests = requests_to_all(&world.frames_in(600_000));
+        assert!((1..=10).contains(&requests), "{requests}");
+        assert_eq!(world.repairs, []);
     }
 }
 
@@ -108,17 +111,6 @@ fn reply_to_host_takes_effect_at_once_after_uplink_outage() {
     }
 }
 
-/// Each reply costs such a node all of Open vSwitch's resubmits.
-#[test]
-fn large_node_without_steering_probes_its_gateway_rarely() {
-    for (host, max_probes) in [(Host::arp_only(OLD_MAC), 21), (Host::two_way(OLD_MAC), 3)] {
-        let mut world = World::with_routers(Mode::FanOut, 80);
-        world.add_neighbour(GATEWAY, host);
-        let probes = world.frames_in(600_000).len();
-        assert!((1..=max_probes).contains(&probes), "{probes}");
-    }
-}
-
 #[test]
 fn stale_next_hop_heals_beside_healthy_one() {
     for mode in MODES {
@@ -135,12 +127,11 @@ fn stale_next_hop_heals_beside_healthy_one() {
 
 #[test]
 fn gateway_is_probed_in_time_among_hundreds_of_next_hops() {
-    let mut world = World::with_neighbour(Mode::Steering, GATEWAY, Host::two_way(OLD_MAC));
+    let mut world = offloaded(Host::two_way(OLD_MAC));
     for number in 100..400 {
         world.node.next_hops.insert(ip(number));
         world.add_neighbour(ip(number), Host::two_way(mac(number)));
     }
-    world.inbound.push((ALL_OFF_LINK, OLD_MAC));
     world.advance_ms(25_000);
     world.hosts.insert(GATEWAY, vec![Host::two_way(NEW_MAC)]);
     world.advance_ms(15_000);
@@ -158,19 +149,4 @@ fn routers_that_missed_an_announcement_heal_although_old_gateway_still_sends() {
     assert!(!world.all_rows_have(GATEWAY, NEW_MAC));
     world.advance_ms(15_000);
     assert!(world.all_rows_have(GATEWAY, NEW_MAC));
-}
-
-#[test]
-fn periodic_probes_before_silence_do_not_delay_its_check() {
-    for mode in MODES {
-        let mut world =
-            World::with_neighbour(mode, GATEWAY, Host::two_way(OLD_MAC).ignoring_unicast());
-        world.advance_ms(15_000);
-        let streams = std::mem::take(&mut world.streams);
-        world.advance_ms(12_000);
-        world.hosts.insert(GATEWAY, vec![Host::two_way(NEW_MAC)]);
-        world.streams = streams;
-        world.advance_ms(3_000);
-        assert!(world.all_rows_have(GATEWAY, NEW_MAC));
-    }
 }

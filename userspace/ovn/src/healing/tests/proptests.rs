@@ -16,8 +16,6 @@ enum Fault {
     Move,
     /// The owner answers no packets for this long before the move.
     HangThenMove(u64),
-    /// The former holder still delivers other traffic.
-    MoveWithInbound,
     /// The address has no owner for this long before the move.
     GoneThenMove(u64),
     /// The owner is away for this long, while a proxy replies for it.
@@ -48,7 +46,6 @@ fn fault() -> impl Strategy<Value = Fault> {
     prop_oneof![
         Just(Fault::Move),
         (500..3_500_u64).prop_map(Fault::HangThenMove),
-        Just(Fault::MoveWithInbound),
         (500..20_000_u64).prop_map(Fault::GoneThenMove),
         (500..40_000_u64).prop_map(Fault::AwayBehindProxy),
         Just(Fault::AnnouncedMove),
@@ -84,6 +81,8 @@ struct Play<'a> {
     owner: Host,
     /// Every MAC that has owned the address.
     owners: Vec<Mac>,
+    /// Whether a MAC other than the owner's may count as live.
+    is_other_mac_known: bool,
 }
 
 impl<'a> Play<'a> {
@@ -109,6 +108,7 @@ impl<'a> Play<'a> {
             address,
             owner,
             owners: vec![owner.mac],
+            is_other_mac_known: false,
         };
         play.set_owner(Some(owner));
         play
@@ -129,11 +129,11 @@ impl<'a> Play<'a> {
     }
 
     /// The limit for a move that traffic shows, and else for one that only a routine probe finds.
-    fn limit_ms(&self, is_shown_by_traffic: bool) -> u64 {
+    fn limit_ms(&self) -> u64 {
         let history = self.history;
-        if is_shown_by_traffic && history.has_evidence && !history.is_virtual {
+        if history.has_evidence && !history.is_virtual {
             5_000
-        } else if history.is_next_hop {
+        } else if !history.has_evidence {
             15_000
         } else {
             35_000
@@ -149,16 +149,9 @@ impl<'a> Play<'a> {
                 self.world.advance_ms(ms);
                 self.move_address();
             }
-            Fault::MoveWithInbound if self.history.is_next_hop => {
-                let destination = self.world.destination(self.address);
-                self.world.inbound = vec![(destination, self.owner.mac)];
-                self.move_address();
-                return self.limit_ms(false);
-            }
-            Fault::MoveWithInbound => self.move_address(),
             // Nothing shows that a proxy is the wrong MAC unless the owner has answered traffic.
             Fault::GoneThenMove(_)
-                if self.history.proxy_delay_ms.is_some() && self.limit_ms(true) > 5_000 => {}
+                if self.history.proxy_delay_ms.is_some() && self.limit_ms() > 5_000 => {}
             Fault::GoneThenMove(ms) => {
                 self.set_owner(None);
                 self.world.advance_ms(ms);
@@ -172,7 +165,7 @@ impl<'a> Play<'a> {
             }
             Fault::AwayBehindProxy(ms) => {
                 // Without answers, a long absence looks like a move unless the proxy is a next hop.
-                if self.limit_ms(true) > 5_000 && ms > 10_000 {
+                if self.limit_ms() > 5_000 && ms > 10_000 {
                     self.world.node.next_hops.insert(ip(2));
                     self.world.set_all_rows(ip(2), PROXY_MAC);
                     self.world
@@ -190,20 +183,8 @@ impl<'a> Play<'a> {
                     .push(self.owner);
                 // With many routers and no mirror, the meter then needs a second for each 20.
                 let corrections_ms = self.world.node.copies_per_reply() as u64 * 60;
-                let is_two_way = self.limit_ms(true) == 5_000;
-                // If a former holder's MAC has delivered traffic, a virtual MAC looks like a proxy's. It is
-                // then not probed, and waits for the next request to all hosts.
-                let has_had_inbound = self
-                    .history
-                    .faults
-                    .iter()
-                    .any(|(_, fault, _)| matches!(fault, Fault::MoveWithInbound));
-                let wait_ms = if self.history.is_virtual && has_had_inbound {
-                    2_000
-                } else {
-                    0
-                };
-                return wait_ms + corrections_ms + if is_two_way { 1_600 } else { 1_500 + ms / 4 };
+                let is_two_way = self.limit_ms() == 5_000;
+                return corrections_ms + if is_two_way { 1_600 } else { 1_500 + ms / 4 };
             }
             Fault::AnnouncedMove => {
                 self.move_address();
@@ -218,7 +199,23 @@ impl<'a> Play<'a> {
                 return 0;
             }
         }
-        self.limit_ms(true)
+        self.limit_ms()
+    }
+
+    /// Whether the repair of `fault` may wait because another MAC is known.
+    fn waits_for_linux(&mut self, fault: Fault) -> bool {
+        let was_known = self.is_other_mac_known;
+        self.is_other_mac_known = match fault {
+            Fault::AwayBehindProxy(_) | Fault::AnnouncedMove => true,
+            Fault::UplinkDown(_) | Fault::Stall(_) => was_known,
+            // Only a proxy has replied to the request that has found the new owner.
+            _ => false,
+        } || self.history.proxy_delay_ms.is_some();
+        was_known
+            && matches!(
+                fault,
+                Fault::Move | Fault::HangThenMove(_) | Fault::GoneThenMove(_)
+            )
     }
 
     /// The time, the MACs in the rows, and the last frames.
@@ -253,6 +250,14 @@ proptest! {
         for &(healthy_ms, fault, lost_frame) in &history.faults {
             play.world.advance_ms(healthy_ms);
             let mut limit_ms = play.inject(fault);
+            if play.waits_for_linux(fault) {
+                limit_ms += 35_000;
+                // A virtual MAC has had its one check, and this world lacks OVN's own probe.
+                if history.is_virtual && history.has_evidence {
+                    play.world.receive(play.address, Event::Claim(play.owner.mac));
+                    play.is_other_mac_known = true;
+                }
+            }
             if let Some(position) = lost_frame {
                 play.world.losses = (0..=position).map(|index| index == 0).collect();
                 // A lost frame costs a retransmission, or one pause of a replaced MAC.
@@ -264,7 +269,6 @@ proptest! {
             prop_assert!(play.heals_within(limit_ms), "{fault:?}: {}", play.describe());
             play.world.advance_ms(6_000);
             play.world.losses.clear();
-            play.world.inbound.clear();
             play.world.node.next_hops.remove(&ip(2));
             play.set_owner(Some(play.owner));
             prop_assert!(play.heals_within(3_000), "{fault:?}: {}", play.describe());
@@ -272,7 +276,7 @@ proptest! {
 
         // Once the replaced MAC is forgotten, only the routine probes are left.
         play.world.advance_ms(620_000);
-        let probes_per_minute = if history.is_next_hop { 7 } else if history.is_virtual { 2 } else { 0 };
+        let probes_per_minute = if !history.has_evidence { 7 } else if history.is_virtual { 2 } else { 0 };
         let frames = play.world.frames_in(120_000);
         prop_assert!(frames.len() <= 2 * probes_per_minute, "{frames:?}");
         prop_assert!(play.world.all_rows_have(play.address, play.owner.mac));
@@ -280,7 +284,7 @@ proptest! {
             prop_assert!(play.world.most_metered_in_ten_seconds() <= 83);
         }
         // Only traffic can show that a MAC which replies is a proxy's.
-        let can_detect_proxy = play.limit_ms(true) == 5_000;
+        let can_detect_proxy = play.limit_ms() == 5_000;
         for repair in &play.world.repairs {
             let is_owner = play.owners.contains(&repair.new_mac);
             prop_assert!(is_owner || !can_detect_proxy, "{repair}");

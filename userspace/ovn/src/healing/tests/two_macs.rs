@@ -76,7 +76,7 @@ fn rows_from_a_repair_follow_a_request_for_the_node_at_once_even_if_idle() {
 fn announced_mac_that_does_not_reply_is_passed_over() {
     let mut world = healthy(Mode::FanOut, 4, HOST, Host::arp_only(OLD_MAC));
     world.announce_past(&[3], HOST, NEW_MAC);
-    world.advance_ms(4_000);
+    world.advance_ms(36_000);
     assert!(world.all_have(HOST, OLD_MAC));
 }
 
@@ -111,14 +111,14 @@ fn virtual_mac_returns_after_minutes_only_from_a_proxy_that_is_a_next_hop() {
 }
 
 #[test]
-fn late_replies_of_a_proxy_do_not_slow_down_later_repairs() {
-    let mut world = World::with_neighbour(Mode::FanOut, GATEWAY, Host::arp_only(OLD_MAC));
+fn late_replies_of_a_proxy_do_not_stop_later_repairs() {
+    let mut world = World::with_neighbour(Mode::FanOut, GATEWAY, Host::two_way(OLD_MAC));
     for owner in (100..105).map(mac) {
         let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
         world
             .hosts
-            .insert(GATEWAY, vec![Host::arp_only(owner), proxy]);
-        world.advance_ms(15_000);
+            .insert(GATEWAY, vec![Host::two_way(owner), proxy]);
+        world.advance_ms(40_000);
         assert!(world.all_rows_have(GATEWAY, owner));
     }
 }
@@ -256,10 +256,7 @@ fn former_holder_gains_nothing_by_a_request_from_before_it_failed() {
 /// The former primary of a database may still accept writes, and a new gateway may start slowly.
 #[test]
 fn announced_mac_keeps_the_address_while_it_replies_and_is_no_repair() {
-    for (mode, ip) in MODES
-        .into_iter()
-        .flat_map(|mode| [(mode, HOST), (mode, GATEWAY)])
-    {
+    for (mode, ip) in modes_and_addresses() {
         let mut world = healthy(mode, 31, ip, Host::two_way(OLD_MAC));
         world.announce_new_mac(ip, Host::two_way, Host::arp_only);
         world.advance_ms(4_000);
@@ -280,53 +277,68 @@ fn host_that_ignores_announcements_does_not_take_the_routers_back() {
     world.advance_and_watch(60_000, |world| assert!(world.all_rows_have(HOST, NEW_MAC)));
 }
 
-#[test]
-fn one_request_to_all_hosts_stands_in_for_the_probe_of_ovn() {
-    for (mode, ip) in MODES
+/// Returns each mode with a neighbour and with a next hop.
+fn modes_and_addresses() -> impl Iterator<Item = (Mode, IpAddr)> {
+    MODES
         .into_iter()
         .flat_map(|mode| [(mode, HOST), (mode, GATEWAY)])
-    {
-        let mut world = World::with_neighbour(mode, ip, Host::two_way(OLD_MAC));
-        world.receive(ip, Event::Reply(OLD_MAC));
-        world.advance_ms(5_000);
-        // The owner replies last, so OVN's own probe would give it the rows.
-        world.announce_new_mac(ip, Host::two_way, Host::arp_only);
-        assert!(!world.frames_in(79_000).contains(&Frame::Request(ip)));
-        world.advance_ms(4_000);
-        world.advance_and_watch(120_000, |world| assert!(world.all_rows_have(ip, OLD_MAC)));
-        let requests = world
-            .frames()
-            .into_iter()
-            .filter(|frame| *frame == Frame::Request(ip));
-        assert_eq!(requests.count(), 1);
-    }
 }
 
 #[test]
-fn gateway_gets_its_address_back_although_the_host_has_an_idle_entry() {
-    for mode in MODES {
-        let mut world = healthy(mode, 4, GATEWAY, Host::two_way(OLD_MAC));
+fn stalled_primary_keeps_its_address_against_a_former_one_that_only_rows_have_shown() {
+    for (mode, ip) in modes_and_addresses() {
+        let mut world = healthy(mode, 4, ip, Host::two_way(OLD_MAC));
+        world.announce_new_mac(ip, Host::two_way, Host::two_way);
+        world.advance_ms(900_000);
+        world.hosts.insert(ip, vec![Host::two_way(OLD_MAC)]);
+        assert_eq!(world.frames_in(32_000), []);
+        world.advance_ms(4_000);
+        assert!(world.all_rows_have(ip, OLD_MAC));
+    }
+}
+
+/// The path's last packet before the pause had no answer, so its silence looks minutes old.
+#[test]
+fn primary_that_stalls_after_a_pause_in_the_traffic_keeps_its_address() {
+    for (mode, ip) in modes_and_addresses() {
+        let mut world = healthy(mode, 4, ip, Host::two_way(OLD_MAC));
         world.host_streams.clear();
-        world.receive(GATEWAY, Event::Reply(OLD_MAC));
-        world.announce_new_mac(GATEWAY, Host::two_way, Host::arp_only);
-        world.advance_ms(85_000);
-        world.advance_and_watch(120_000, |world| assert!(world.all_have(GATEWAY, OLD_MAC)));
+        world.announce_new_mac(ip, Host::two_way, Host::arp_only);
+        world.advance_ms(PACKET_INTERVAL_MS);
+        let streams = std::mem::take(&mut world.streams);
+        world.advance_ms(120_000);
+        world.hosts.insert(ip, vec![Host::two_way(OLD_MAC)]);
+        world.streams = streams;
+        world.advance_and_watch(7_000, |world| assert!(world.all_have(ip, NEW_MAC)));
     }
 }
 
 #[test]
-fn successor_with_a_virtual_mac_gets_its_rows_back_from_a_proxy() {
-    for mode in MODES {
-        let mut world = healthy(mode, 4, GATEWAY, Host::two_way(OLD_MAC));
-        world.hosts.insert(GATEWAY, vec![Host::arp_only(NEW_MAC)]);
-        world.advance_ms(20_000);
-        world.hosts.insert(GATEWAY, vec![Host::arp_only(PROXY_MAC)]);
-        world.advance_ms(4_000);
-        world
-            .hosts
-            .insert(GATEWAY, [PROXY_MAC, NEW_MAC].map(Host::arp_only).into());
-        world.advance_ms(4_000);
-        assert!(world.all_rows_have(GATEWAY, NEW_MAC));
+fn silent_mac_that_replies_gets_one_probe_if_another_is_known() {
+    for (mode, ip) in modes_and_addresses() {
+        let mut world = healthy(mode, 4, ip, Host::two_way(OLD_MAC));
+        world.announce_new_mac(ip, Host::two_way, Host::arp_only);
+        assert_eq!(world.frames_in(500_000), [Frame::Probe(ip, NEW_MAC)]);
+    }
+}
+
+#[test]
+fn mac_that_was_found_dead_slows_no_repair_an_hour_later() {
+    for (mode, ip) in modes_and_addresses() {
+        let mut world = healthy(mode, 4, ip, Host::two_way(OLD_MAC));
+        // Nothing shows that the first MAC is dead, until it misses a request to all hosts.
+        world.hosts.insert(ip, vec![Host::two_way(NEW_MAC)]);
+        world.receive(ip, Event::Claim(NEW_MAC));
+        for (owner, limit_ms) in [(mac(100), 36_000), (mac(101), 2_500)] {
+            let streams = std::mem::take(&mut world.streams);
+            world.host_streams.clear();
+            world.advance_ms(3_600_000);
+            world.streams = streams;
+            world.advance_ms(5_000);
+            world.hosts.insert(ip, vec![Host::two_way(owner)]);
+            world.advance_ms(limit_ms);
+            assert!(world.all_rows_have(ip, owner), "{mode:?} {ip} {owner}");
+        }
     }
 }
 

@@ -9,13 +9,23 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use neighsteer_openflow::switch::Switch;
 use neighsteer_ovn::mirroring::shared_lookup::{Group, Groups, Status};
-use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::timeout,
+};
 
 use self::task::Task;
 use crate::agent::{clock::Clock, tasks::propagate_panic};
 
 /// Releasing the bridges comes first and can take 5 s. The Helm chart's grace period is 10 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The lookup's meters pass about this many packet-ins in a burst.
+const MAX_FIRST_PACKETS: usize = 1_024;
+
+/// The external bridge and the neighbour of a follower's first packet through the lookup.
+type FirstPacket = (Arc<str>, IpAddr);
 
 /// The integration bridge and the groups to serve. `None` until the agent has determined which
 /// bridges to steer.
@@ -38,6 +48,7 @@ pub(crate) struct Report {
 pub(crate) struct SharedLookup {
     desired: watch::Sender<DesiredLookup>,
     pub(crate) report: watch::Receiver<Report>,
+    first_packets: mpsc::Receiver<FirstPacket>,
     task: JoinSet<()>,
 }
 
@@ -45,11 +56,13 @@ impl SharedLookup {
     pub(crate) fn start(switch: Switch, clock: Clock) -> Self {
         let (desired, receiver) = watch::channel(None);
         let (sender, report) = watch::channel(Report::default());
+        let (packet_sender, first_packets) = mpsc::channel(MAX_FIRST_PACKETS);
         let mut task = JoinSet::new();
-        task.spawn(Task::new(switch, clock, receiver, sender).run());
+        task.spawn(Task::new(switch, clock, receiver, sender, packet_sender).run());
         Self {
             desired,
             report,
+            first_packets,
             task,
         }
     }
@@ -93,12 +106,16 @@ impl SharedLookup {
         }
     }
 
-    /// Waits for a new report. Cancel-safe.
-    pub(crate) async fn changed(&mut self) {
-        if self.report.changed().await.is_err()
-            && let Some(Err(error)) = self.task.join_next().await
-        {
+    /// Waits for first packets, or for a new report, in which case it returns none. Cancel-safe.
+    pub(crate) async fn changed(&mut self) -> Vec<FirstPacket> {
+        let mut packets = Vec::new();
+        let has_ended = tokio::select! {
+            changed = self.report.changed() => changed.is_err(),
+            count = self.first_packets.recv_many(&mut packets, MAX_FIRST_PACKETS) => count == 0,
+        };
+        if has_ended && let Some(Err(error)) = self.task.join_next().await {
             propagate_panic(error);
         }
+        packets
     }
 }

@@ -17,12 +17,12 @@ use neighsteer_ovn::mirroring::shared_lookup::{
     Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, State, Status, idle_timeout, meters,
 };
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
 
 use super::{
-    DesiredLookup, Report,
+    DesiredLookup, FirstPacket, Report,
     installed::{Error, FlowsAndMeters, discover, installed_meters},
 };
 use crate::agent::{clock::Clock, errors::format_error_chain, write_rate::WriteRate};
@@ -47,6 +47,7 @@ pub(super) struct Task {
     clock: Clock,
     desired: watch::Receiver<DesiredLookup>,
     report: watch::Sender<Report>,
+    first_packets: mpsc::Sender<FirstPacket>,
     failures: u32,
 }
 
@@ -67,12 +68,14 @@ impl Task {
         clock: Clock,
         desired: watch::Receiver<DesiredLookup>,
         report: watch::Sender<Report>,
+        first_packets: mpsc::Sender<FirstPacket>,
     ) -> Self {
         Self {
             switch,
             clock,
             desired,
             report,
+            first_packets,
             failures: 0,
         }
     }
@@ -150,6 +153,10 @@ impl Task {
             // Process flow changes and packet-ins. Too many packet-ins suggest a deleted meter.
             for event in connection.pipeline.take_events() {
                 is_outdated |= connection.lookup.apply(event, self.clock.now().at)?;
+            }
+            for packet in connection.lookup.take_first_packets() {
+                // If the queue is full, a dead MAC waits for healing's usual checks.
+                let _ = self.first_packets.try_send(packet);
             }
             if connection.lookup.take_meter_exceeded() && next_meter_check <= Instant::now() {
                 let installed = installed_meters(&self.switch, bridge).await?;

@@ -1,19 +1,20 @@
 //! Plays every short history of one address, two machines and a proxy three times: on a node with the
-//! agent, on a node without it, and for Linux hosts on the same wire. Two properties must hold:
+//! agent, on a node without it, and for a Linux host with the same traffic. Apart from the
+//! [exceptions](judge::Exception), three properties must hold:
 //!
 //! * **Safety:** a pod or the host loses packets for more than 3 s only if it would without the
-//!   agent, or if a Linux host does.
-//! * **Recovery:** where the Linux hosts recover, the routers do too, in the time that the manual
-//!   gives for a MAC that has stopped replying. So they may keep a MAC that replies again within that
-//!   time. They may also keep OVN's own choice: of several replies to its request, it takes the last.
-//!
-//! If a router's MAC answers no traffic, only a routine probe finds that it has died. A node without
-//! the agent can be right by chance meanwhile, so there Safety allows the time of Recovery.
+//!   agent, or if the Linux host does.
+//! * **No reset:** a connection leaves the owner for a machine that answers only if it would without
+//!   the agent, or on the Linux host.
+//! * **Recovery:** where the Linux host recovers, the routers do too, in the time that the manual
+//!   gives for a MAC that has stopped replying.
 //!
 //! `NEIGHSTEER_TEST_STEPS` sets the length of the histories, which is 1 by default. The gate
 //! plays 2 steps, and the full run 3.
 
 mod history;
+mod judge;
+mod past;
 mod play;
 mod wire;
 
@@ -21,13 +22,15 @@ use std::{collections::BTreeSet, env};
 
 use self::{
     history::{History, Setup, Step},
-    play::{Fault, Play},
+    judge::{Fault, Tally},
+    play::Play,
 };
 
 /// The next step comes before the first probe, soon after a repair, or after the longest pause.
 const PAUSES_MS: [u64; 3] = [500, 4_000, 45_000];
-/// How long the last step is watched. Linux needs up to 53 s to leave a dead MAC.
-const LONGEST_WAIT_MS: u64 = 60_000;
+/// How many packets the histories of one, two and three steps must have judged, in each family.
+const MIN_JUDGED_PACKETS: [u64; 3] = [40_000, 3_500_000, 75_000_000];
+const MAX_EXCUSED_PERCENT: u64 = 5;
 const STATES: [&str; 12] = [
     "Checking",
     "Claimed",
@@ -48,6 +51,7 @@ struct Search {
     played: usize,
     failed: Vec<(History, Setup, Fault)>,
     states: BTreeSet<String>,
+    tally: Tally,
 }
 
 impl Search {
@@ -67,13 +71,13 @@ impl Search {
     fn watch(&mut self, play: &mut Play, setup: Setup, steps: u32) -> Result<(), Fault> {
         let mut elapsed_ms = 0;
         for ms in PAUSES_MS.into_iter().filter(|_| steps > 1) {
-            play.run_until(ms, &mut self.states)?;
+            play.run_until(ms, &mut self.states, &mut self.tally)?;
             self.extend(play, setup, steps - 1);
             elapsed_ms = ms;
         }
-        while elapsed_ms < LONGEST_WAIT_MS && play.may_fail() {
+        while play.may_fail() {
             elapsed_ms += 2_000;
-            play.run_until(elapsed_ms, &mut self.states)?;
+            play.run_until(elapsed_ms, &mut self.states, &mut self.tally)?;
         }
         Ok(())
     }
@@ -94,8 +98,9 @@ fn search(is_ipv6: bool) {
         played,
         mut failed,
         states,
+        tally,
     } = search;
-    println!("{played} histories");
+    println!("{played} histories, {tally:?}");
     failed.sort_by_key(|(history, ..)| history.len());
     if let Some((history, setup, fault)) = failed.first() {
         panic!(
@@ -104,6 +109,14 @@ fn search(is_ipv6: bool) {
             Play::timeline(*setup, history)
         );
     }
+    // A judge that excuses everything, or histories that end at once, would find no fault either.
+    let min_judged = MIN_JUDGED_PACKETS[(steps as usize).min(3) - 1];
+    let excused: u64 = tally.excused.values().sum();
+    assert!(tally.judged >= min_judged, "{tally:?}");
+    assert!(
+        excused * 100 <= tally.judged * MAX_EXCUSED_PERCENT,
+        "{tally:?}"
+    );
     // One step cannot reach every state.
     if steps > 1 {
         assert_eq!(states.into_iter().collect::<Vec<_>>(), STATES);

@@ -1,26 +1,18 @@
-//! Plays one history with the agent, without it and for Linux hosts, and compares each packet's fate.
+//! Plays one history with the agent, without it and for a Linux host, and has each packet judged.
 
 use std::{collections::BTreeSet, net::Ipv6Addr};
 
 use super::{
     super::*,
-    history::{Address, Agent, Answers, History, Notice, Role, Senders, Setup, Step},
-    wire::{LinuxHosts, Node, POD_ROUTER, SECOND_ROUTER},
+    history::{Address, Agent, Answers, History, Machines, Notice, Role, Senders, Setup, Step},
+    judge::{Fault, Judge, Packet, Tally},
+    past::Past,
+    wire::{LinuxHost, Node, POD_ROUTER, SECOND_ROUTER},
 };
 use crate::base::time::Millis;
 
-/// How long a sender may lose packets that it would not lose without the agent.
-const MAX_HARM_MS: u64 = 3_000;
-const RARE_PACKET_INTERVAL_MS: u64 = 5_000;
-/// How long the service of a [`Step::SlowMove`] takes to start.
-const SLOW_START_MS: u64 = 15_000;
-
-/// A broken property, with the router of the sender. `None` is the host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    Safety(Option<usize>),
-    Recovery(Option<usize>),
-}
+/// How long the last change is watched. Linux needs 38 s to leave a dead MAC.
+const LONGEST_WAIT_MS: u64 = 60_000;
 
 #[derive(Clone)]
 struct Sender {
@@ -28,18 +20,8 @@ struct Sender {
     router: Option<usize>,
     interval_ms: u64,
     next_packet_at: Millis,
-    linux: LinuxHosts,
-    /// Since when only the agent's node has lost the packets.
-    harmed_since: Option<Millis>,
-    /// Whether the packets of the two seconds before the last step have all arrived.
-    was_healthy: bool,
-    /// When the last packet was lost, and when the last one that followed a lost one.
-    lost_at: Millis,
-    cut_off_at: Millis,
-    /// Since when healing has owed the sender a recovery.
-    owed_since: Millis,
-    /// A MAC that has replied again before healing had to replace it.
-    returned_mac: Option<Mac>,
+    linux: LinuxHost,
+    judge: Judge,
 }
 
 #[derive(Clone)]
@@ -48,16 +30,10 @@ pub(super) struct Play {
     pub(super) is_running: bool,
     setup: Setup,
     ip: IpAddr,
-    /// The owner, the other machine and the proxy.
-    machines: [(Mac, Role); 3],
-    /// When the owner of a slow move begins to serve.
+    machines: Machines,
+    /// When the owner of a slow move or an interruption begins to serve.
     serves_at: Option<Millis>,
-    /// A machine that has died while it answered no traffic.
-    hung_mac: Option<Mac>,
-    /// When a machine, a sender or the agent last changed.
-    changed_at: Millis,
-    /// Linux hosts that have an entry, and send nothing.
-    idle_linux: LinuxHosts,
+    past: Past,
     with_agent: Node,
     without_agent: Node,
     senders: Vec<Sender>,
@@ -90,7 +66,7 @@ impl Play {
             }],
         );
         world.advance_ms(PACKET_INTERVAL_MS);
-        let node = Node::new(world, ip);
+        let node = Node::new(world, ip, setup.ovn_probe);
         let mut play = Self {
             history: vec![],
             is_running: false,
@@ -102,9 +78,7 @@ impl Play {
                 (PROXY_MAC, Role::Gone),
             ],
             serves_at: None,
-            hung_mac: None,
-            changed_at: node.world.now,
-            idle_linux: LinuxHosts::new(setup.is_ipv6, Some(OLD_MAC), node.world.now),
+            past: Past::new(setup, ip, node.world.now),
             with_agent: node.clone(),
             without_agent: node,
             senders: Vec::new(),
@@ -120,7 +94,7 @@ impl Play {
         }
         play.set_machines();
         for _ in 0..15_000 / PACKET_INTERVAL_MS {
-            assert_eq!(play.tick(&mut |_| {}), None);
+            assert_eq!(play.tick(&mut Tally::default(), &mut |_| {}), Ok(()));
         }
         play
     }
@@ -134,6 +108,7 @@ impl Play {
         if self.setup.agent == Agent::Absent {
             world.restart_agent();
         }
+        self.past.on_agent_start(world);
         world.set_mode(self.setup.mode);
         if self.setup.address == Address::Node {
             let binding = StaticBinding {
@@ -152,13 +127,13 @@ impl Play {
             router,
             interval_ms,
             next_packet_at: now.after(PACKET_INTERVAL_MS),
-            linux: LinuxHosts::new(self.setup.is_ipv6, mac, now),
-            harmed_since: None,
-            was_healthy: false,
-            lost_at: now,
-            cut_off_at: now,
-            owed_since: now,
-            returned_mac: None,
+            linux: LinuxHost::new(self.setup.is_ipv6, mac, now),
+            judge: Judge::new(
+                interval_ms,
+                self.setup.answers == Answers::Offloaded,
+                mac.is_none(),
+                now,
+            ),
         });
     }
 
@@ -167,23 +142,25 @@ impl Play {
         let mut hosts: Vec<_> = present
             .map(|&(mac, role)| Host {
                 answers_packets: role != Role::Replying && self.setup.answers == Answers::Seen,
+                ignores_unicast: role == Role::Busy,
+                ignores_broadcast: role == Role::Busy,
                 delay_ms: match mac {
                     OLD_MAC => 0,
                     NEW_MAC => 20,
                     _ => 200,
                 },
-                ..Host::two_way(mac)
+                mac,
             })
             .collect();
         hosts.sort_by_key(|host| host.delay_ms);
         self.with_agent.world.hosts.insert(self.ip, hosts.clone());
         self.without_agent.world.hosts.insert(self.ip, hosts);
 
-        self.changed_at = self.now();
+        self.past.changed_at = self.now();
         for sender in &mut self.senders {
-            sender.was_healthy =
-                self.changed_at.since(sender.lost_at) >= 1_500 + sender.interval_ms;
-            sender.owed_since = self.changed_at;
+            sender
+                .judge
+                .on_change(self.machines[0].0, self.past.changed_at);
         }
     }
 
@@ -193,19 +170,22 @@ impl Play {
         let moved = |new, former| [(other.0, new), (owner.0, former), proxy];
         let (machines, notice) = match step {
             Step::Move(notice, former) => (moved(Role::Serving, former), notice),
-            Step::SlowMove(notice, former) => (moved(Role::Replying, former), notice),
-            Step::Owner(role) => ([(owner.0, role), other, proxy], Notice::Silent),
+            Step::SlowMove(notice, former, _) => (moved(Role::Replying, former), notice),
+            Step::Owner(role) | Step::Interruption(role, _) => {
+                ([(owner.0, role), other, proxy], Notice::Silent)
+            }
             Step::Other(role) => ([owner, (other.0, role), proxy], Notice::Silent),
             Step::FalseClaim(notice) => ([owner, (other.0, Role::Replying), proxy], notice),
             Step::Proxy => ([owner, other, (proxy.0, Role::Replying)], Notice::Silent),
-            Step::Join | Step::JoinRarely | Step::Agent => (self.machines, Notice::Silent),
+            Step::Join | Step::JoinWithoutRow(_) | Step::Agent => (self.machines, Notice::Silent),
         };
         let has_joined = self
             .senders
             .iter()
             .any(|sender| sender.router == Some(SECOND_ROUTER));
         let is_change = match step {
-            Step::Join | Step::JoinRarely => !has_joined,
+            Step::Join | Step::JoinWithoutRow(_) => !has_joined,
+            Step::Interruption(..) => owner.1 == Role::Serving,
             Step::Agent => true,
             _ => machines != self.machines || notice != Notice::Silent,
         };
@@ -220,44 +200,31 @@ impl Play {
         // A step between a probe and its reply would be a race narrower than one round trip.
         for _ in 0..4 {
             if play.with_agent.is_in_round_trip() {
-                play.tick(&mut |_| {});
+                let _ = play.tick(&mut Tally::default(), &mut |_| {});
             }
         }
         play.history.push((step, 0));
-        for (mac, role) in machines {
-            if role == Role::Gone && play.machines.contains(&(mac, Role::Replying)) {
-                play.hung_mac = Some(mac);
-            }
-        }
-        play.machines = machines;
-        if machines[0] != owner {
-            play.serves_at =
-                matches!(step, Step::SlowMove(..)).then(|| play.now().after(SLOW_START_MS));
-        }
+        let now = play.now();
+        let before = std::mem::replace(&mut play.machines, machines);
         match step {
-            Step::Join => {
-                play.add_sender(Some(SECOND_ROUTER), PACKET_INTERVAL_MS, None);
-                play.senders[1].linux = self.senders[0].linux.clone();
+            Step::SlowMove(.., ms) | Step::Interruption(_, ms) => {
+                play.serves_at = Some(now.after(ms));
             }
-            Step::JoinRarely => {
-                play.add_sender(Some(SECOND_ROUTER), RARE_PACKET_INTERVAL_MS, None);
-                play.with_agent.resolve(SECOND_ROUTER);
-                play.without_agent.resolve(SECOND_ROUTER);
+            Step::Move(..) | Step::Owner(_) => play.serves_at = None,
+            Step::Join => {
+                play.add_sender(Some(SECOND_ROUTER), PACKET_INTERVAL_MS, Some(OLD_MAC));
+                play.senders[1].linux = play.senders[0].linux;
+            }
+            Step::JoinWithoutRow(interval_ms) => {
+                play.add_sender(Some(SECOND_ROUTER), interval_ms, None);
+                play.with_agent.remove_row(SECOND_ROUTER);
+                play.without_agent.remove_row(SECOND_ROUTER);
             }
             Step::Agent => play.start_agent(),
             _ => {}
         }
-        for index in 0..play.senders.len() {
-            let is_in_time =
-                play.now().since(play.changed_at) < play.recovery_ms(&play.senders[index]);
-            let is_in_time = is_in_time || !play.is_running;
-            let sender = &mut play.senders[index];
-            if notice != Notice::Silent {
-                sender.returned_mac = None;
-            } else if matches!(step, Step::Other(_)) && other.1 == Role::Gone && is_in_time {
-                sender.returned_mac = Some(other.0);
-            }
-        }
+        let world = &play.with_agent.world;
+        play.past.on_step((step, notice), [before, machines], world);
         play.set_machines();
         play.deliver(notice, other.0);
         Some(play)
@@ -273,40 +240,22 @@ impl Play {
             Notice::UnicastNs => (Event::Stray(mac, Stray::UnicastNs), &[]),
         };
         let now = self.now();
-        self.idle_linux.receive(frame, now);
         for node in [&mut self.with_agent, &mut self.without_agent] {
-            node.world.last_of_several_repliers = None;
             if missed.is_empty() {
                 node.world.receive(self.ip, frame);
             } else {
                 node.world.announce_past(missed, self.ip, mac);
             }
+            let in_use = node.world.node.macs_in_use(self.ip);
+            node.world.repliers_to_node.retain(|it| in_use.contains(it));
         }
         for sender in &mut self.senders {
             sender.linux.receive(frame, now);
         }
     }
 
-    fn serving_mac(&self) -> Option<Mac> {
-        let (mac, role) = self.machines[0];
-        (role == Role::Serving).then_some(mac)
-    }
-
-    /// The time in which healing replaces a MAC that has stopped replying. The limits are those of
-    /// `docs/limits.md`, with some seconds for the probes.
-    fn recovery_ms(&self, sender: &Sender) -> u64 {
-        // A path shows its silence only with its second packet.
-        let wait_ms = 2 * (sender.interval_ms - PACKET_INTERVAL_MS);
-        wait_ms
-            + match self.setup.address {
-                _ if sender.was_healthy && self.setup.answers == Answers::Seen => 5_000,
-                Address::NextHop => 15_000,
-                _ => 35_000,
-            }
-    }
-
     /// Advances to the next packets, and judges them. `watch` sees each change of the agent's node.
-    fn tick(&mut self, watch: &mut impl FnMut(&World)) -> Option<Fault> {
+    fn tick(&mut self, tally: &mut Tally, watch: &mut impl FnMut(&World)) -> Result<(), Fault> {
         let now = self.now().after(PACKET_INTERVAL_MS);
         self.with_agent.world.run_until(now, watch);
         self.with_agent.world.sent_frames.clear();
@@ -316,89 +265,64 @@ impl Play {
             self.set_machines();
         }
 
-        let mut fault = None;
+        let mut result = Ok(());
         for index in 0..self.senders.len() {
             let sender = &mut self.senders[index];
             let sends = sender.next_packet_at <= now;
-            let machines = &self.without_agent.world.hosts[&self.ip];
-            sender.linux.poll(sends, machines, now);
             if sends {
                 sender.next_packet_at = now.after(sender.interval_ms);
-                fault = fault.or(self.judge_packet(index));
+                sender.linux.entry.on_packet(now);
+            }
+            let machines = &self.without_agent.world.hosts[&self.ip];
+            sender.linux.poll(machines, now);
+            if sends {
+                let packet = self.send(index);
+                result = result.and(self.senders[index].judge.judge(packet, &self.past, tally));
             }
         }
-        fault
+        result
     }
 
-    fn replies(&self, mac: Option<Mac>) -> bool {
-        self.machines
-            .iter()
-            .any(|&(own, role)| mac == Some(own) && role != Role::Gone)
+    fn role(&self, mac: Option<Mac>) -> Role {
+        let machine = self.machines.iter().find(|(own, _)| mac == Some(*own));
+        machine.map_or(Role::Gone, |(_, role)| *role)
     }
 
-    /// Whether a Linux host loses the packet that `sender` sends now.
-    fn is_lost_by_linux(&self, sender: &Sender) -> bool {
-        let serving = self.serving_mac();
-        // These hosts may send nothing, so only a MAC that replies shows what they would keep. The
-        // node's own kernel can have taken a reply to OVN's request, and a new network has no history.
-        let node = &self.without_agent;
-        let own_mac = node
-            .mac(None)
-            .filter(|_| node.world.last_of_several_repliers.is_some());
-        let idle_mac = self
-            .idle_linux
-            .macs()
-            .next()
-            .flatten()
-            .filter(|_| sender.interval_ms > PACKET_INTERVAL_MS);
-        sender.linux.macs().any(|mac| mac != serving)
-            || [own_mac, idle_mac]
-                .into_iter()
-                .any(|mac| mac != serving && self.replies(mac))
-    }
-
-    fn judge_packet(&mut self, index: usize) -> Option<Fault> {
-        let (now, serving, router) = (self.now(), self.serving_mac(), self.senders[index].router);
+    /// Sends a sender's packet in all three plays.
+    fn send(&mut self, index: usize) -> Packet {
+        let (now, ip, router) = (self.now(), self.ip, self.senders[index].router);
         let mac = self.with_agent.send(router);
-        let is_lost = serving.is_none() || mac != serving;
-        let is_lost_without_agent = self.without_agent.send(router) != serving;
-
-        let sender = &self.senders[index];
-        let is_judged = serving.is_some() && !self.is_lost_by_linux(sender);
-        let recovery_ms = self.recovery_ms(sender);
-        let is_kept = self.replies(mac)
-            && [
-                self.with_agent.world.last_of_several_repliers,
-                sender.returned_mac,
-            ]
-            .contains(&mac);
-        let shows_death = self.setup.answers == Answers::Seen && mac != self.hung_mac;
-        let is_hidden = !shows_death && router.is_some() && !self.replies(mac);
-        let max_harm_ms = if is_hidden { recovery_ms } else { MAX_HARM_MS };
-
-        let sender = &mut self.senders[index];
-        if is_lost {
-            if now.since(sender.lost_at) <= sender.interval_ms {
-                sender.cut_off_at = now;
+        let mac_without_agent = self.without_agent.send(router);
+        let mac_of_linux = self.senders[index].linux.entry.mac();
+        let is_acknowledged = |mac| self.setup.acknowledges(self.role(mac));
+        let [with_agent, without_agent, linux] =
+            [mac, mac_without_agent, mac_of_linux].map(is_acknowledged);
+        if linux {
+            self.senders[index].linux.entry.confirm(now);
+        }
+        for (node, is_confirmed) in [
+            (&mut self.with_agent, with_agent),
+            (&mut self.without_agent, without_agent),
+        ] {
+            if is_confirmed && router.is_none() {
+                node.world.node.add_host_entry(ip).confirm(now);
             }
-            sender.lost_at = now;
         }
-        if is_kept && is_lost {
-            sender.owed_since = now;
+
+        let (owner, role) = self.machines[0];
+        self.past.on_packet((owner, role), now);
+        Packet {
+            at: now,
+            destination: self
+                .past
+                .describe(mac, self.role(mac), &self.with_agent.world),
+            owner,
+            is_served: [Role::Serving, Role::Busy].contains(&role),
+            is_owner_busy: role == Role::Busy,
+            mac_without_agent,
+            mac_of_linux,
+            is_owed_recovery: self.is_running && router.is_some(),
         }
-        let has_returned =
-            is_kept && mac == sender.returned_mac && self.setup.answers != Answers::Seen;
-        let is_harmed = is_judged && is_lost && !is_lost_without_agent && !has_returned;
-        sender.harmed_since = is_harmed.then(|| sender.harmed_since.unwrap_or(now));
-        if sender
-            .harmed_since
-            .is_some_and(|at| now.since(at) > max_harm_ms)
-        {
-            return Some(Fault::Safety(router));
-        }
-        let is_late = sender.cut_off_at.since(sender.owed_since) > recovery_ms;
-        (is_judged && is_late && self.is_running && router.is_some())
-            .then_some(Fault::Recovery(router))
     }
 
     /// Runs until `ms` after the last step, and adds the table's states to `states`.
@@ -406,6 +330,7 @@ impl Play {
         &mut self,
         ms: u64,
         states: &mut BTreeSet<String>,
+        tally: &mut Tally,
     ) -> Result<(), Fault> {
         let (ip, mut last_state) = (self.ip, None);
         let mut watch = |world: &World| {
@@ -418,9 +343,7 @@ impl Play {
         };
         while let Some((_, elapsed_ms)) = self.history.last_mut().filter(|(_, at)| *at < ms) {
             *elapsed_ms += PACKET_INTERVAL_MS;
-            if let Some(fault) = self.tick(&mut watch) {
-                return Err(fault);
-            }
+            self.tick(tally, &mut watch)?;
         }
         Ok(())
     }
@@ -429,13 +352,11 @@ impl Play {
     /// whole node has had the serving MAC for longer than the interval of the probes.
     pub(super) fn may_fail(&self) -> bool {
         let [(owner, role), others @ ..] = self.machines;
-        let is_rival = |mac: Option<Mac>| {
-            others
-                .iter()
-                .any(|&(other, role)| mac == Some(other) && role != Role::Gone)
+        // The Linux host never leaves a MAC that replies.
+        let can_be_judged = |sender: &Sender| {
+            let mac = sender.linux.entry.mac();
+            mac == Some(owner) || self.role(mac) == Role::Gone
         };
-        // A Linux host never leaves a MAC that replies.
-        let can_be_judged = |sender: &Sender| !sender.linux.macs().any(is_rival);
         let (node, now) = (&self.with_agent, self.now());
         let quiet_ms = if others.iter().all(|(_, role)| *role == Role::Gone) {
             2_000
@@ -444,15 +365,13 @@ impl Play {
         } else {
             u64::MAX
         };
-        let is_quiet = |sender: &Sender| {
-            now.since(sender.lost_at.max(self.changed_at)) >= quiet_ms
-                && sender.cut_off_at.since(sender.owed_since) <= self.recovery_ms(sender)
-        };
+        let is_quiet = |sender: &Sender| sender.judge.healthy_ms(now) >= quiet_ms;
         let is_settled = role == Role::Serving
             && node.world.all_rows_have(self.ip, owner)
             && node.mac(None).is_none_or(|mac| mac == owner)
             && self.senders.iter().all(is_quiet);
-        (role == Role::Serving || self.serves_at.is_some())
+        let is_watched = role == Role::Serving && now.since(self.past.changed_at) < LONGEST_WAIT_MS;
+        (is_watched || self.serves_at.is_some())
             && self.senders.iter().any(can_be_judged)
             && !is_settled
     }
@@ -467,7 +386,7 @@ impl Play {
             play = play.after(step).unwrap();
             lines.push(format!("{} {step:?}", play.now().0));
             for _ in 0..ms / PACKET_INTERVAL_MS {
-                play.tick(&mut |world| {
+                let _ = play.tick(&mut Tally::default(), &mut |world| {
                     let host = world.node.host_mac(ip);
                     let rows: Vec<_> = world.node.rows[&ip].values().collect();
                     let line = format!("{host:?} {rows:?} {:?}", world.healer.table().state(ip));

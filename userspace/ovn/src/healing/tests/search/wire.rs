@@ -1,10 +1,12 @@
-//! The three kinds of machine that play a history: a node, with or without the agent, and plain Linux
-//! hosts.
+//! The machines that play a history: a node, with or without the agent, and a plain Linux host.
 
-use super::super::{
-    hosts::Stream,
-    node::{Peer, linux_frame},
-    *,
+use super::{
+    super::{
+        hosts::Stream,
+        node::{HOST_REACHABLE_MS, Peer, linux_frame},
+        *,
+    },
+    history::OvnProbe,
 };
 use crate::{
     base::time::Millis,
@@ -17,33 +19,40 @@ pub(super) const SECOND_ROUTER: usize = 1;
 pub(super) const POD_ROUTER: usize = 2;
 /// OVN probes a row in use this long after its last refresh.
 const OVN_PROBE_MS: u64 = 3 * BINDING_AGE_MS / 16;
-/// Linux draws its reachable time at random, so these hosts span its range. Each pair is that time,
-/// and how much of it has passed at the start.
-const LINUX_TIMERS_MS: [(u64, u64); 5] = [
-    (15_000, 5_000),
-    (15_000, 0),
-    (30_000, 0),
-    (45_000, 25_000),
-    (45_000, 0),
-];
+/// How many unicast probes [`OvnProbe::UnicastFirst`] sends.
+const OVN_UNICAST_PROBES: u8 = 2;
+
+/// The probes of one router's row.
+#[derive(Clone, Copy)]
+struct OvnTimer {
+    mac: Mac,
+    /// Since when the row has that MAC.
+    since: Millis,
+    due: Millis,
+    probes: u8,
+}
 
 /// A node whose kernel and routers probe as real ones do.
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) world: World,
     ip: IpAddr,
-    /// For each router that sends: the MAC in its row, since when, and when OVN probes it next.
-    ovn_timers: [Option<(Mac, Millis, Millis)>; 3],
+    /// The router that uses the shared lookup, and whether it has sent a packet.
+    sharing: Option<(usize, bool)>,
+    ovn_probe: OvnProbe,
+    ovn_timers: [Option<OvnTimer>; 3],
 }
 
 impl Node {
-    pub(super) fn new(mut world: World, ip: IpAddr) -> Self {
+    pub(super) fn new(mut world: World, ip: IpAddr, ovn_probe: OvnProbe) -> Self {
         world.has_host_probes = true;
         world.streams.clear();
         world.host_streams.clear();
         Self {
             world,
             ip,
+            sharing: None,
+            ovn_probe,
             ovn_timers: [None; 3],
         }
     }
@@ -63,17 +72,15 @@ impl Node {
         !self.world.replies.is_empty() || deadline.is_some_and(|at| at <= self.world.now)
     }
 
-    /// Lets a router without a row resolve the address. With steering, it shares the source's row.
-    pub(super) fn resolve(&mut self, router: usize) {
+    /// Lets a router start without a row. With steering, it shares the source's.
+    pub(super) fn remove_row(&mut self, router: usize) {
         if self.world.node.mode == Mode::FanOut {
             let port = self.world.port(router);
-            self.world
-                .node
-                .rows
-                .get_mut(&self.ip)
-                .unwrap()
-                .remove(&port);
-            self.world.request_as_ovn(self.ip);
+            let rows = self.world.node.rows.get_mut(&self.ip).unwrap();
+            rows.remove(&port);
+            self.world.request_as_node(self.ip);
+        } else {
+            self.sharing = Some((router, false));
         }
     }
 
@@ -83,9 +90,21 @@ impl Node {
         if router.is_none() {
             self.world.node.add_host_entry(ip).on_packet(now);
         }
+        if let Some((_, has_sent)) = self.sharing.as_mut().filter(|it| Some(it.0) == router) {
+            if self.world.unshared.contains(&ip) {
+                // OVN keeps the packet until the first reply.
+                self.world.healer.expect_replies(ip, now);
+                self.world.request_as_node(ip);
+                let mut hosts = self.world.hosts[&ip].iter();
+                return Some(hosts.find(|host| host.replies_to(Mac::BROADCAST))?.mac);
+            }
+            if !std::mem::replace(has_sent, true) {
+                self.world.healer.on_first_lookup(ip, now);
+            }
+        }
         let Some(mac) = self.mac(router) else {
             if router.is_some() {
-                self.world.request_as_ovn(ip);
+                self.world.request_as_node(ip);
             }
             return None;
         };
@@ -103,16 +122,21 @@ impl Node {
         Some(mac)
     }
 
-    /// Sends OVN's request to all hosts, unless replies or answers from `mac` keep the row fresh.
+    /// Sends OVN's probe, unless replies or answers from `mac` keep the row fresh.
     fn probe_as_ovn(&mut self, router: usize, mac: Mac) {
         let (ip, now) = (self.ip, self.world.now);
         let timer = &mut self.ovn_timers[router];
-        timer.take_if(|(row_mac, ..)| *row_mac != mac);
-        let (_, since, due) = timer.get_or_insert((mac, now, now.after(OVN_PROBE_MS)));
-        if now < *due {
+        timer.take_if(|timer| timer.mac != mac);
+        let timer = timer.get_or_insert(OvnTimer {
+            mac,
+            since: now,
+            due: now.after(OVN_PROBE_MS),
+            probes: 0,
+        });
+        if now < timer.due {
             return;
         }
-        *due = now.after(OVN_PROBE_MS);
+        timer.due = now.after(OVN_PROBE_MS);
         let answered_at = self
             .world
             .node
@@ -124,62 +148,58 @@ impl Node {
             .get(&(ip, mac))
             .copied()
             .max(answered_at);
-        if seen_at.is_none_or(|at| at <= *since || now.since(at) >= BINDING_AGE_MS) {
-            if self.world.node.mode == Mode::Steering {
-                self.world.healer.expect_replies(ip, now);
-            }
-            self.world.request_as_ovn(ip);
+        if seen_at.is_some_and(|at| at > timer.since && now.since(at) < BINDING_AGE_MS) {
+            timer.probes = 0;
+            return;
         }
+        timer.probes = timer.probes.saturating_add(1);
+        if self.ovn_probe == OvnProbe::UnicastFirst && timer.probes <= OVN_UNICAST_PROBES {
+            self.world.request(ip, mac);
+            return;
+        }
+        let node = &self.world.node;
+        if node.mode == Mode::Steering && (!node.has_evidence || node.host_mac(ip).is_some()) {
+            self.world.healer.expect_replies(ip, now);
+        }
+        self.world.request_as_node(ip);
     }
 }
 
-/// Linux hosts on the node's wire, which get the same frames, and send as one of its senders does.
-#[derive(Clone)]
-pub(super) struct LinuxHosts([LinuxEntry; LINUX_TIMERS_MS.len()]);
+/// A Linux host on the node's wire. It gets the same frames, and sends as one of the node's senders does.
+#[derive(Clone, Copy)]
+pub(super) struct LinuxHost {
+    pub(super) entry: LinuxEntry,
+    is_ipv6: bool,
+}
 
-impl LinuxHosts {
-    /// Creates hosts that know `mac`, or have no entry.
+impl LinuxHost {
+    /// Creates a host that has just resolved `mac`, or has no entry.
     pub(super) fn new(is_ipv6: bool, mac: Option<Mac>, now: Millis) -> Self {
-        Self(LINUX_TIMERS_MS.map(|(reachable_ms, passed_ms)| {
-            let mut entry = LinuxEntry::new(is_ipv6, reachable_ms);
+        let mut entry = LinuxEntry::new(is_ipv6, HOST_REACHABLE_MS);
+        if let Some(mac) = mac {
             entry.on_packet(now);
-            if let Some(mac) = mac {
-                entry.on_frame(LinuxFrame::Reply, mac, Millis(now.0 - passed_ms));
-            }
-            entry
-        }))
-    }
-
-    pub(super) fn macs(&self) -> impl Iterator<Item = Option<Mac>> {
-        self.0.iter().map(LinuxEntry::mac)
+            entry.on_frame(LinuxFrame::Reply, mac, now);
+        }
+        Self { entry, is_ipv6 }
     }
 
     pub(super) fn receive(&mut self, frame: Event, now: Millis) {
-        for entry in &mut self.0 {
-            entry.on_frame(linux_frame(frame), frame.sender().unwrap(), now);
-        }
+        let sender = frame.sender().unwrap();
+        self.entry.on_frame(linux_frame(frame), sender, now);
     }
 
-    /// Runs the timers, after a packet if `sends` is set. `machines` reply in their order.
-    pub(super) fn poll(&mut self, sends: bool, machines: &[Host], now: Millis) {
-        for (index, entry) in self.0.iter_mut().enumerate() {
-            // The delay before a new MAC's probe begins with a packet, which one host sends late.
-            if sends
-                && (index != 2 || entry.mac().is_none() || now.since(entry.changed_at()) >= 4_000)
-            {
-                entry.on_packet(now);
-            }
-            let Some(destination) = entry.poll(now) else {
-                continue;
-            };
-            let asked = machines.iter().map(|machine| machine.mac);
-            for mac in asked.filter(|mac| [Mac::BROADCAST, *mac].contains(&destination)) {
-                // An NA replaces a MAC only with the override flag. A proxy does not set that flag,
-                // and for one of these hosts no machine does.
-                let overrides = mac != PROXY_MAC && index > 0;
-                if overrides || entry.mac().is_none_or(|own| own == mac) {
-                    entry.on_frame(LinuxFrame::Reply, mac, now);
-                }
+    /// Runs the timer. `machines` reply in their order.
+    pub(super) fn poll(&mut self, machines: &[Host], now: Millis) {
+        let Some(destination) = self.entry.poll(now) else {
+            return;
+        };
+        for machine in machines.iter().filter(|it| it.replies_to(destination)) {
+            // A proxy's NA lacks the Override flag, and so replaces no other MAC.
+            let is_ignored = self.is_ipv6
+                && machine.mac == PROXY_MAC
+                && self.entry.mac().is_some_and(|own| own != PROXY_MAC);
+            if !is_ignored {
+                self.entry.on_frame(LinuxFrame::Reply, machine.mac, now);
             }
         }
     }

@@ -30,15 +30,15 @@ pub(super) fn plan(
         list => format!(", such as {list}"),
     };
     let seconds = config.next_hop_probe_interval.as_secs();
-    let mut frames = vec![format!(
-        "a unicast ARP request or NS about every {seconds} s to each next hop in use{examples}"
-    )];
-    if no_evidence.is_none() {
-        frames.extend(to_strings([
+    let mut frames = match no_evidence {
+        Some(_) => vec![format!(
+            "a unicast ARP request or NS about every {seconds} s to each next hop{examples}"
+        )],
+        None => to_strings([
             "unicast ARP requests or NS to a neighbour that does not answer its traffic, to the MAC that it had before, or to a MAC that routers have missed",
             "a gratuitous ARP or an unsolicited NA, and requests, for an EgressIP that gets no answers, if the API server assigns it to this node",
-        ]));
-    }
+        ]),
+    };
     frames.push("ARP requests or NS to all hosts if a probed MAC does not reply, or a new MAC answers no traffic".to_owned());
     frames
         .iter()
