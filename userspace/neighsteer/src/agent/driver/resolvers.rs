@@ -34,9 +34,10 @@ impl Driver {
             .as_ref()
             .and_then(|mirrors| mirrors.for_bridge(bridge));
         let group = self.model.topology().group(bridge);
+        let host_may_probe = |ip| self.healers.host_may_probe(bridge, ip);
         let extra_requests = group
             .zip(mirror)
-            .map(|(group, mirror)| report.extra_requests(group, mirror))
+            .map(|(group, mirror)| report.extra_requests(group, mirror, host_may_probe))
             .unwrap_or_default();
         if let Some(nodes) = &mut self.nodes {
             // The eBPF program has counted these frames too, and they must not be verified twice.

@@ -219,6 +219,12 @@ impl Healers {
         self.bridges.get(bridge)?.evidence.traffic(path)
     }
 
+    /// Whether the host has an entry for `ip`. Without evidence, as on a DPU, the agent may not see it.
+    pub(crate) fn host_may_probe(&self, bridge: &str, ip: IpAddr) -> bool {
+        let evidence = self.bridges.get(bridge).map(|bridge| &bridge.evidence);
+        evidence.is_none_or(|it| !it.tracks_paths || it.host_entry(ip).is_some())
+    }
+
     /// Returns a bridge's neighbour table.
     pub(crate) fn table(&self, bridge: &str) -> Option<&NeighbourTable> {
         self.bridges.get(bridge).map(|bridge| bridge.healer.table())

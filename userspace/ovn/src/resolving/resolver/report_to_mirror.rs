@@ -167,15 +167,21 @@ impl Report {
     }
 
     /// Returns the addresses that followers have requested only because of steering. These include
-    /// OVN's requests to all hosts for a row that the replies to the host would have kept fresh. Tell
-    /// the neighbour table before the [events](Self::events), which may hold the replies.
+    /// OVN's requests to all hosts for a row that the replies to the host would have kept fresh, if
+    /// `host_may_probe` the address. Tell the neighbour table before the [events](Self::events),
+    /// which may hold the replies.
     #[must_use]
-    pub fn extra_requests(&self, group: &BridgeGroup, mirror: &Mirror) -> Vec<IpAddr> {
+    pub fn extra_requests(
+        &self,
+        group: &BridgeGroup,
+        mirror: &Mirror,
+        host_may_probe: impl Fn(IpAddr) -> bool,
+    ) -> Vec<IpAddr> {
         self.follower_requests(group)
             .filter(|(router, ip, only_unicast)| {
                 let port = &router.external_port;
                 mirror.is_extra_request(port, *ip)
-                    || (!only_unicast && mirror.has_current_row(port, *ip))
+                    || (!only_unicast && mirror.has_current_row(port, *ip) && host_may_probe(*ip))
             })
             .map(|(_, ip, _)| ip)
             .collect()
