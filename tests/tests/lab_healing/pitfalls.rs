@@ -111,7 +111,11 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
                     .iter()
                     .filter(|packet| !has_destination(packet, OWNER_MAC))
                     .count();
-                assert!(lost <= 2, "{lost} packets for {ip} went to the wrong MAC");
+                // A follower whose shared row is slow to reply asks all hosts itself. It then has
+                // the proxy's MAC until the owner replies, 0.4 s later.
+                let is_slow = mode_flag == "--steer" && addresses[2..].contains(&ip);
+                let max = 2 + usize::from(is_slow) * PACKETS_PER_SECOND * 2 / 5;
+                assert!(lost <= max, "{lost} packets for {ip} went to the wrong MAC");
                 let rows = rig.lab.mac_bindings(ip).unwrap();
                 assert!(
                     rows.iter().all(|row| row.mac == OWNER_MAC.to_string()),
@@ -121,8 +125,10 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
         });
     });
     let status = status(&rig);
-    // Only the two owners that ignore unicast needed a broadcast request.
-    assert_eq!(status["requests"], 2, "{status}");
+    // Only the two owners that ignore unicast needed a broadcast request. A follower usually sends it.
+    let min = if mode_flag == "--steer" { 0 } else { 2 };
+    let requests = status["requests"].as_u64().unwrap();
+    assert!((min..=2).contains(&requests), "{status}");
     assert_eq!(status["neighbor_repairs"], 0, "{status}");
 }
 

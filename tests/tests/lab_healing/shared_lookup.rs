@@ -98,7 +98,7 @@ fn new_network_reaches_twenty_replaced_servers_although_their_checks_pause() {
     const PERIOD: Duration = Duration::from_secs(1);
     let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let addresses: Vec<IpAddr> = (1..=10).flat_map(|host| on_link(4, host)).collect();
-    let [old, new] = [1, 2].map(|number| Machine::start(&rig.lab, number, &addresses));
+    let [mut old, new] = [1, 2].map(|number| Machine::start(&rig.lab, number, &addresses));
     old.set_hung(true);
     old.claim(&addresses);
     // The default network sends logs. After the first check, the next is half a minute away.
@@ -109,6 +109,7 @@ fn new_network_reaches_twenty_replaced_servers_although_their_checks_pause() {
         unchecked.map_or(Ok(()), Err)
     });
     old.release(&addresses);
+    old.close_ports();
     new.claim(&addresses);
 
     let (pod, start) = (rig.lab.pod_netns(Network(1)), Instant::now());

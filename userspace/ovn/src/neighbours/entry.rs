@@ -218,7 +218,7 @@ impl Entry {
     /// Whether the new MAC of a move has only replied to a request to all hosts, as a proxy does.
     fn is_move_from_reply(&self, previous: State, event: Event) -> bool {
         match (previous, event) {
-            (State::Checking { .. }, _) => false,
+            (State::Checking { asked, .. }, _) => event.replier() != Some(asked),
             (State::Verifying { claimant, .. }, _) => {
                 self.outage.is_some() && self.announcements.last_sender() != Some(claimant)
             }

@@ -1,21 +1,25 @@
 //! Stops sharing the source's row if its MAC gives a new follower no answer.
 //!
 //! Without the shared lookup, that follower would have asked all hosts. So the MAC is probed at once,
-//! whatever the pauses of its checks. If no reply comes, also because the probe waits for its turn,
-//! followers without a row resolve the address themselves until a host replies.
+//! whatever the pauses of its checks. If no reply comes, followers without a row resolve the address
+//! themselves until a host replies.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     entry::HISTORY_MS,
-    inputs::{ANSWER_TIMEOUT_MS, Event, LATE_ANSWER_MS, Path, Trigger, View},
-    outputs::{Class, Decision, Probe, SLOW_RETRANSMIT_MS, Update},
+    inputs::{
+        ANSWER_TIMEOUT_MS, Event, LATE_ANSWER_MS, LINUX_TIMEOUT_MS, Path, RECENT_MS, Trigger, View,
+    },
+    outputs::{Class, Decision, FRAME_GAP_MS, Probe, SLOW_RETRANSMIT_MS, Update},
     table::NeighbourTable,
 };
 use crate::base::{time::Millis, timers::TimerQueue};
 
 /// The most addresses. Further ones wait for the usual checks.
 const MAX_ADDRESSES: usize = 4_096;
+/// How long a follower waits for a probe that has not had its turn yet. TCP tries again after 1 s.
+const MAX_WAIT_MS: u64 = 800;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -29,6 +33,8 @@ enum Stage {
 pub(super) struct SharedRows {
     stages: BTreeMap<IpAddr, Stage>,
     pub(super) timers: TimerQueue<IpAddr>,
+    /// When a probed MAC last gave no reply.
+    failed_at: Option<Millis>,
 }
 
 impl SharedRows {
@@ -81,13 +87,34 @@ impl NeighbourTable {
                     let until = now.after(SLOW_RETRANSMIT_MS);
                     self.shared_rows.enter(ip, Stage::AwaitingReply(at), until);
                 }
-                Some(_) => {
-                    let until = now.after(HISTORY_MS);
-                    self.shared_rows.enter(ip, Stage::Unshared, until);
-                    self.updates.push(Update::Shared(ip, false));
+                Some((Stage::AwaitingReply(at), ((_, mac), _))) => {
+                    self.await_reply((ip, mac), at, view, now);
                 }
-                None => self.updates.extend(self.shared_rows.remove(ip)),
+                _ => self.updates.extend(self.shared_rows.remove(ip)),
             }
+        }
+    }
+
+    /// Stops sharing `mac` once the follower has waited long enough since its packet at `sent_at`.
+    fn await_reply(&mut self, (ip, mac): Path, sent_at: Millis, view: &impl View, now: Millis) {
+        let entry = self.entry(ip);
+        let outage = entry.outage.filter(|outage| outage.mac == mac);
+        let has_failed = outage.is_some_and(|it| now.since(it.checked_at) >= SLOW_RETRANSMIT_MS);
+        let is_other_mac_known = self.schedule(ip, entry, view, now).is_other_mac_known(mac);
+        let rows = &mut self.shared_rows;
+        // The probes of many addresses wait for each other. If one has failed, the others are likely to.
+        let is_likely_dead = rows.failed_at > Some(sent_at);
+        let is_overdue = now.since(sent_at) >= MAX_WAIT_MS;
+        if has_failed {
+            rows.failed_at = Some(now);
+        }
+        if has_failed || is_likely_dead || (is_overdue && !is_other_mac_known) {
+            rows.enter(ip, Stage::Unshared, now.after(HISTORY_MS));
+            self.updates.push(Update::Shared(ip, false));
+        } else if now.since(sent_at) < RECENT_MS {
+            rows.timers.schedule(ip, now.after(FRAME_GAP_MS));
+        } else {
+            rows.remove(ip);
         }
     }
 
@@ -104,7 +131,14 @@ impl NeighbourTable {
         let mac = decided.or_else(|| view.row_mac(ip, None))?;
         self.next_hops.refresh_macs(view, now);
         let path = self.next_hops.deciding_path(ip, (ip, mac), view, now);
-        let since = view.traffic(path)?.silent_since?;
-        (since <= sent_at.after(ANSWER_TIMEOUT_MS)).then_some((path, since))
+        let traffic = view.traffic(path)?;
+        let since = traffic.silent_since?;
+        // The follower's request could give other networks' connections to a former holder.
+        let schedule = self.schedule(ip, self.entry(ip), view, now);
+        let may_be_stalled = traffic
+            .answered_at
+            .is_some_and(|at| now.since(at) < LINUX_TIMEOUT_MS)
+            && schedule.is_other_mac_known(mac);
+        (since <= sent_at.after(ANSWER_TIMEOUT_MS) && !may_be_stalled).then_some((path, since))
     }
 }

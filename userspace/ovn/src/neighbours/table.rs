@@ -56,6 +56,13 @@ impl NeighbourTable {
         {
             return;
         }
+        // Without steering, the follower that has asked for an unshared address might have had a row.
+        if seen.replier().is_some()
+            && self.shared_rows.is_unshared(ip)
+            && !self.expects_replies(ip, now)
+        {
+            self.expect_replies(ip, now);
+        }
         let is_stored = self.entries.contains_key(&ip);
         let mut entry = self.entry(ip);
         let previous = entry.state;
@@ -219,8 +226,8 @@ impl NeighbourTable {
             mac,
             is_mirrored: event.sender().is_some_and(|mac| view.is_mirrored(ip, mac)),
             is_settled: event == Event::Timer && mac.is_none_or(is_settled),
-            has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS)
-                || self.shared_rows.is_unshared(ip),
+            has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS),
+            is_unshared: self.shared_rows.is_unshared(ip),
             is_answered: timed_out_path
                 .and_then(|path| view.traffic(path))
                 .is_some_and(|traffic| traffic.is_answered(now)),

@@ -80,8 +80,10 @@ pub(super) struct Facts {
     pub(super) is_mirrored: bool,
     /// Whether no row waits for the state's decision any more. Only known for [`Timer`].
     pub(super) is_settled: bool,
-    /// Whether a request to all hosts has just had no reply at all, or the MAC is no longer shared.
+    /// Whether a request to all hosts has just had no reply at all.
     pub(super) has_failed: bool,
+    /// Whether followers without a row ask all hosts, because the shared MAC has not replied.
+    pub(super) is_unshared: bool,
     /// Whether the MAC that has timed out answers its traffic.
     pub(super) is_answered: bool,
     /// Whether the sender has lost the address, and gets it back.
@@ -193,9 +195,12 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
         // No host has replied to the last requests, so the old MAC needs no further probe.
         (Failed { old } | Probing { old, .. } | Checking { old, .. }, StrayFrame(new, Stray::Reply))
         | (Resolving { old, .. }, Reply(new) | StrayFrame(new, Stray::Reply))
-            if facts.has_failed && new != old => Moved { old, new },
+            if (facts.has_failed || facts.is_unshared) && new != old => Moved { old, new },
         (Stale, StrayFrame(new, Stray::Reply))
-            if facts.has_failed && is_other(new) => Moved { old: facts.mac?, new },
+            if (facts.has_failed || facts.is_unshared) && is_other(new) => Moved { old: facts.mac?, new },
+        // The shared MAC may ignore unicast probes, so a proxy's later reply must not start one.
+        (Stale | Checking { pinned: None, .. }, StrayFrame(mac, Stray::Reply))
+            if facts.is_unshared && facts.mac == Some(mac) => Reachable { mac, rejected: None },
 
         (Probing { old, rival }, _) => next_while_probing(old, rival, event, facts)?,
         (Checking { old, asked, trigger, pinned }, _) => {

@@ -115,7 +115,8 @@ fn check_that_found_a_mac_dead_does_not_mark_its_traffic_as_one_way() {
             world.receive(HOST, Event::Claim(NEW_MAC));
             world.advance_ms(PAUSE_MS);
             world.send_packet(stream, NEW_MAC);
-            world.advance_ms(PAUSE_MS);
+            // Until then, a silence of `NEW_MAC` may be a stall, and `LAST_MAC` a former holder.
+            world.advance_ms(33_000);
         }
     });
 }
@@ -153,7 +154,6 @@ fn twenty_shared_rows_without_an_answer_are_resolved_by_the_second_packet() {
     world.advance_ms(1_000);
     for host in hosts.clone() {
         assert!(world.unshared.contains(&ip(host)), "{host}");
-        world.healer.expect_replies(ip(host), world.now);
         world.request_as_node(ip(host));
     }
     world.advance_ms(20);
@@ -166,11 +166,58 @@ fn twenty_shared_rows_without_an_answer_are_resolved_by_the_second_packet() {
 }
 
 #[test]
-fn shared_row_stays_shared_if_its_mac_answers_or_replies() {
-    for host in [Host::two_way(OLD_MAC), Host::arp_only(OLD_MAC)] {
-        let mut world = World::with_neighbour(Mode::Steering, HOST, host);
-        let stream = world.streams.pop().unwrap();
-        world.send_first_packet(stream, OLD_MAC);
+fn shared_rows_stay_shared_if_their_macs_answer_or_reply() {
+    for new_host in [Host::two_way, Host::arp_only] {
+        let mut world = World::new(Mode::Steering);
+        for host in 100..103 {
+            world.add_neighbour(ip(host), new_host(mac(host)));
+            let stream = world.streams.pop().unwrap();
+            world.send_first_packet(stream, mac(host));
+        }
         world.advance_and_watch(5_000, |world| assert_eq!(world.unshared, [].into()));
     }
+}
+
+#[test]
+fn first_packet_during_a_stall_does_not_give_other_networks_to_a_former_primary() {
+    let (mut world, stream) = world_after_move(CLAIMS[0], false);
+    world.streams.push(stream);
+    world.advance_ms(PAUSE_MS);
+    world.hosts.insert(HOST, vec![Host::two_way(OLD_MAC)]);
+    world.advance_ms(1_000);
+    world.send_first_packet(stream, NEW_MAC);
+    world.advance_and_watch(20_000, |world| {
+        assert!(world.unshared.is_empty() && world.all_rows_have(HOST, NEW_MAC));
+    });
+}
+
+#[test]
+fn slow_host_gets_its_shared_row_back_from_a_proxy() {
+    let host = Host::arp_only(OLD_MAC).with_delay(1_000);
+    let mut world = World::with_neighbour(Mode::Steering, HOST, host);
+    world
+        .hosts
+        .insert(HOST, vec![host, Host::arp_only(PROXY_MAC)]);
+    let stream = world.streams[0];
+    world.send_first_packet(stream, OLD_MAC);
+    world.advance_ms(900);
+    assert!(world.unshared.contains(&HOST));
+    world.request_as_node(HOST);
+    world.advance_ms(1_100);
+    world.advance_and_watch(20_000, |world| assert!(world.all_rows_have(HOST, OLD_MAC)));
+}
+
+#[test]
+fn host_that_ignores_unicast_keeps_its_shared_row_against_a_proxy() {
+    let host = Host::arp_only(OLD_MAC).ignoring_unicast();
+    let mut world = World::with_neighbour(Mode::Steering, HOST, host);
+    let proxy = Host::arp_only(PROXY_MAC).with_delay(300);
+    world.hosts.insert(HOST, vec![host, proxy]);
+    let stream = world.streams[0];
+    world.send_first_packet(stream, OLD_MAC);
+    world.advance_ms(900);
+    assert!(world.unshared.contains(&HOST));
+    world.request_as_node(HOST);
+    world.advance_ms(500);
+    world.advance_and_watch(20_000, |world| assert!(world.all_rows_have(HOST, OLD_MAC)));
 }

@@ -208,7 +208,7 @@ impl Judge {
             _ if packet.is_owner_busy && (self.had_no_row || !self.has_reached_owner) => {
                 Exception::OwnerCannotBeResolved
             }
-            _ if to.replies || self.is_new => return None,
+            _ if to.replies || (self.is_new && !to.may_be_stalled) => return None,
             _ if !to.shows_death && owed_ms <= self.recovery_ms(to) => Exception::HiddenDeath,
             _ if to.is_other_mac_known && owed_ms <= wait_ms => Exception::OtherMacIsKnown,
             _ if to.is_other_mac_known && to.has_passed_check => Exception::DiedAfterItsCheck,

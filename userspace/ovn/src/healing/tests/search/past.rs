@@ -32,6 +32,8 @@ pub(super) struct Destination {
     /// Whether it had shown the node that it lives, at the last step. Whether another MAC has sent a frame.
     pub(super) is_known: bool,
     pub(super) is_other_mac_known: bool,
+    /// Whether it has lately answered traffic, and another MAC is known.
+    pub(super) may_be_stalled: bool,
     /// Whether it has replied to a check after its last answer.
     pub(super) has_passed_check: bool,
 }
@@ -196,7 +198,11 @@ impl Past {
         let replied_at = world.replied_at.get(&(self.ip, mac)).copied();
         let claimants = world.node.claimants(self.ip).into_iter().map(|it| it.0);
         let mut seen = claimants.chain(self.first_macs.iter().copied());
+        let is_other_mac_known = seen.any(|other| other != mac);
+        let answered_at = traffic.and_then(|traffic| traffic.answered_at);
         Destination {
+            may_be_stalled: is_other_mac_known
+                && answered_at.is_some_and(|at| world.now.since(at) < MAX_ABSENCE_MS),
             resets: self.setup.acknowledges(role),
             has_replied_to_node: world.repliers_to_node.contains(&mac),
             was_only_replier: world.only_replier == Some(mac),
@@ -205,7 +211,7 @@ impl Past {
             has_returned: self.returned_mac == Some(mac),
             shows_death: self.shows_death(mac),
             is_known: self.known_macs.contains(&mac),
-            is_other_mac_known: seen.any(|other| other != mac),
+            is_other_mac_known,
             has_passed_check: silent_since.is_some() && replied_at > silent_since,
             ..plain
         }

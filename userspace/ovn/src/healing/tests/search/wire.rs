@@ -93,7 +93,6 @@ impl Node {
         if let Some((_, has_sent)) = self.sharing.as_mut().filter(|it| Some(it.0) == router) {
             if self.world.unshared.contains(&ip) {
                 // OVN keeps the packet until the first reply.
-                self.world.healer.expect_replies(ip, now);
                 self.world.request_as_node(ip);
                 let mut hosts = self.world.hosts[&ip].iter();
                 return Some(hosts.find(|host| host.replies_to(Mac::BROADCAST))?.mac);
