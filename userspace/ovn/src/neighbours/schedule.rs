@@ -35,7 +35,7 @@ const LINUX_IDLE_TIMEOUT_MS: u64 = 8_000;
 const MAX_MULTICAST_SOLICIT: u8 = 2;
 const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
 /// After this many answers, traffic counts as two-way, and its probes get a higher priority.
-const MIN_TWO_WAY_ANSWERS: u32 = 3;
+pub(super) const MIN_TWO_WAY_ANSWERS: u32 = 3;
 /// After this many answers, traffic counts as steady when probes of equal priority are ranked.
 const MIN_STEADY_ANSWERS: u32 = 8;
 
@@ -139,11 +139,12 @@ impl<V: View> Schedule<'_, V> {
         let may_be_outdated = traffic.answers > 0
             || entry.announcements.announced(ip, view, now) == Some(mac)
             || last_frame.is_some_and(|frame| now.since(frame.at) > RECENT_MS);
-        let is_steered = view.is_mirrored(ip, mac) || view.static_binding(ip).is_some();
         let is_one_way = entry
             .last_check
             .is_some_and(|check| check.mac == mac && check.follows_one_packet);
-        may_be_outdated && is_steered && !is_one_way
+        // No router ever resolves an address that has static bindings.
+        let is_static = view.static_binding(ip).is_some();
+        (is_static || (may_be_outdated && view.is_mirrored(ip, mac))) && !is_one_way
     }
 
     /// Whether further checks would probably put a wrong MAC into rows for a moment. One such check

@@ -12,6 +12,7 @@ use super::{
         ANSWER_TIMEOUT_MS, Event, LATE_ANSWER_MS, LINUX_TIMEOUT_MS, Path, RECENT_MS, Trigger, View,
     },
     outputs::{Class, Decision, FRAME_GAP_MS, Probe, SLOW_RETRANSMIT_MS, Update},
+    schedule::MIN_TWO_WAY_ANSWERS,
     table::NeighbourTable,
 };
 use crate::base::{time::Millis, timers::TimerQueue};
@@ -135,9 +136,10 @@ impl NeighbourTable {
         let since = traffic.silent_since?;
         // The follower's request could give other networks' connections to a former holder.
         let schedule = self.schedule(ip, self.entry(ip), view, now);
-        let may_be_stalled = traffic
-            .answered_at
-            .is_some_and(|at| now.since(at) < LINUX_TIMEOUT_MS)
+        let may_be_stalled = traffic.answers >= MIN_TWO_WAY_ANSWERS
+            && traffic
+                .answered_at
+                .is_some_and(|at| now.since(at) < LINUX_TIMEOUT_MS)
             && schedule.is_other_mac_known(mac);
         (since <= sent_at.after(ANSWER_TIMEOUT_MS) && !may_be_stalled).then_some((path, since))
     }

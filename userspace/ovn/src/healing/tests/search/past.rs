@@ -32,7 +32,7 @@ pub(super) struct Destination {
     /// Whether it had shown the node that it lives, at the last step. Whether another MAC has sent a frame.
     pub(super) is_known: bool,
     pub(super) is_other_mac_known: bool,
-    /// Whether it has lately answered traffic, and another MAC is known.
+    /// Whether it has lately answered two-way traffic, and another MAC is known.
     pub(super) may_be_stalled: bool,
     /// Whether it has replied to a check after its last answer.
     pub(super) has_passed_check: bool,
@@ -199,7 +199,8 @@ impl Past {
         let claimants = world.node.claimants(self.ip).into_iter().map(|it| it.0);
         let mut seen = claimants.chain(self.first_macs.iter().copied());
         let is_other_mac_known = seen.any(|other| other != mac);
-        let answered_at = traffic.and_then(|traffic| traffic.answered_at);
+        let two_way = traffic.filter(|traffic| traffic.answers >= 3);
+        let answered_at = two_way.and_then(|traffic| traffic.answered_at);
         Destination {
             may_be_stalled: is_other_mac_known
                 && answered_at.is_some_and(|at| world.now.since(at) < MAX_ABSENCE_MS),
