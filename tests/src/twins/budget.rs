@@ -57,6 +57,8 @@ pub(super) struct Budget {
     accounts: BTreeMap<IpAddr, Account>,
     /// The followers that have sent a packet to each address.
     senders: BTreeSet<(Address, u8)>,
+    /// The last step's new senders without a probe. It is due after 0.3 s, often in the next step.
+    waiting_senders: usize,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +79,7 @@ impl Budget {
             faulty: BTreeSet::new(),
             accounts: BTreeMap::new(),
             senders: BTreeSet::new(),
+            waiting_senders: 0,
         }
     }
 
@@ -88,7 +91,8 @@ impl Budget {
         if !has_healed && !heals(self.agent) {
             return Vec::new();
         }
-        let mut new_senders = self.count_new_senders(step);
+        let added = self.count_new_senders(step);
+        let mut new_senders = added + self.waiting_senders;
         let limit_of = |sent: &Sent| {
             let account = self.accounts.entry(sent.ip).or_default();
             let is_faulty = self.faulty.contains(&sent.address);
@@ -102,7 +106,9 @@ impl Budget {
             })?;
             Some((sent.address, limit))
         };
-        frames.iter().filter_map(limit_of).collect()
+        let requests = frames.iter().filter_map(limit_of).collect();
+        self.waiting_senders = new_senders.min(added);
+        requests
     }
 
     /// Returns how many followers send their first packet to the address of `step`.
