@@ -36,7 +36,7 @@ pub(crate) struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
     /// Heal stale MACs: probe neighbours whose traffic gets no answer, and announce such EgressIPs
-    /// if the API server assigns them to this node. Without --steer, this writes no flows or rows [default: on if the agent
+    /// of this node. Without --steer, this writes no flows or rows [default: on if the agent
     /// steers]
     #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
     heal: Option<bool>,
