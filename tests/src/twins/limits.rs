@@ -78,8 +78,8 @@ pub(super) struct LimitTracker {
     steered_addresses: BTreeSet<Address>,
     /// Addresses whose traffic has not shown which MAC works, so that a repair can be slow.
     misleading_traffic: BTreeSet<Address>,
-    /// Gateways that have moved at least twice, so that the agent may know another live MAC.
-    gateways_with_former_mac: BTreeSet<Address>,
+    /// Addresses that have moved at least twice, so that the agent may know another live MAC.
+    moved_twice: BTreeSet<Address>,
 }
 
 impl LimitTracker {
@@ -144,8 +144,8 @@ impl LimitTracker {
             Step::Move(address, _) => {
                 self.non_owner_macs.remove(&address);
                 self.silently_moved.insert(address);
-                if self.moved_at.insert(address, with.at).is_some() && address.is_gateway() {
-                    self.gateways_with_former_mac.insert(address);
+                if self.moved_at.insert(address, with.at).is_some() {
+                    self.moved_twice.insert(address);
                 }
                 self.unannounced.insert(address);
             }
@@ -363,7 +363,7 @@ impl LimitTracker {
         // shows the move and no other MAC is known, because healing promises more.
         let may_heal_slowly = !is_follower(network)
             || self.misleading_traffic.contains(&address)
-            || self.gateways_with_former_mac.contains(&address);
+            || self.moved_twice.contains(&address);
         let may_wait_for_linux =
             self.hosts.has_useless_responder(address) || (stale_mac.is_some() && may_heal_slowly);
         let linux_outage = with.linux_outage();
