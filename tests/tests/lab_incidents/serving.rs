@@ -190,7 +190,7 @@ fn machine_that_takes_the_gateways_address_is_critical_and_why_names_both_macs_o
 }
 
 #[test]
-fn gateway_that_forwards_but_ignores_probes_is_not_critical() {
+fn gateway_that_forwards_but_ignores_arp_is_not_critical() {
     let (rig, _agent) = start(&["--heal"]);
     let remote = ["192.0.2.1".parse().unwrap()];
     rig.lab.add_external_host(remote[0]).unwrap();
@@ -203,7 +203,11 @@ fn gateway_that_forwards_but_ignores_probes_is_not_critical() {
         format!("no-answer {GATEWAY_IPV4}"),
         "has forwarded this node's latest traffic",
     );
-    provoke_incidents(&rig, [expected], no_traffic);
+    // Healing does not probe a MAC whose traffic is answered, so the host has to ask.
+    let resolve = format!("neigh flush dev br-ex\nneigh replace {GATEWAY_IPV4} dev br-ex use\n");
+    provoke_incidents(&rig, [expected], || {
+        rig.lab.node_netns().ip(&resolve).unwrap();
+    });
     assert_eq!(worst_kind(&rig), "incident");
     let metrics = get_from_agent(&rig, "/metrics");
     assert!(
