@@ -2,7 +2,7 @@
 //! are healthy, whereas two replies to a single request indicate a duplicate address.
 
 use std::{
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv6Addr, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
@@ -140,10 +140,18 @@ fn check_load_sharing(mode: Mode) {
         }
         for address in ADDRESSES {
             eventually("both MACs to be listed in shared_by", || {
+                // `why` sends nothing once the host and the routers disagree, so the host asks.
+                rig.lab
+                    .node_netns()
+                    .ip(&format!("neigh flush to {address}"))
+                    .unwrap();
+                let socket = || UdpSocket::bind("[::]:0")?.send_to(&[0], (address, 9));
+                rig.lab.node_netns().enter(socket).unwrap().unwrap();
                 let record = neighbour_record(&rig, address);
                 let is_shared = record["shared_by"] == json!(macs);
                 if is_shared { Ok(()) } else { Err(record) }
             });
+            assert_why_finds_no_fault(&rig, address);
             let passive = ["tenant-1", &address.to_string(), "--passive"];
             assert_eq!(failing_why_step(&rig, &passive), None);
         }

@@ -125,10 +125,21 @@ impl KnownMacs {
             || macs
                 .iter()
                 .all(|mac| share_load_balancing_group(first, *mac));
-        Recipient::Nobody(if self.redirect.is_some() {
-            Part::Wire.unknown(found, "a failover is under way: run this command again")
-        } else if is_shared {
+        // Routers that take turns look like this until the agent has seen several changes.
+        let may_be_shared = self.routers.keys().all(|mac| self.is_serving(*mac))
+            && agent.is_some_and(|agent| {
+                macs.is_subset(&agent.record.replied_from) && agent.record.duplicates.is_empty()
+            });
+        Recipient::Nobody(if is_shared {
             Part::Wire.unknown(found, format!("these MACs share the load; {arping}"))
+        } else if may_be_shared {
+            let advice = format!(
+                "the routers' traffic is answered, so these MACs may share the load; if the host's \
+                 traffic fails, have the address's holder announce it; {arping}"
+            );
+            Part::Wire.unknown(found, advice)
+        } else if self.redirect.is_some() {
+            Part::Wire.unknown(found, "a failover is under way: run this command again")
         } else {
             let advice = format!(
                 "have the address's holder announce it, because some routers may have missed that; \
@@ -281,6 +292,18 @@ mod tests {
         let mut known = node(&[A], Some(A));
         known.redirect = Some(B);
         assert_eq!(outcome_without_probe(&known), Outcome::Unknown);
+    }
+
+    #[test]
+    fn disagreement_is_no_fault_if_the_macs_have_replied_in_turn_and_the_routers_get_answers() {
+        let mut known = node(&[A, B], None);
+        agent(&mut known).record.serving = [A].into();
+        agent(&mut known).record.replied_from = [A, B].into();
+        assert_eq!(outcome_without_probe(&known), Outcome::Wrong);
+        known.host = known.routers.remove(&B).map(|_| B);
+        assert_eq!(outcome_without_probe(&known), Outcome::Unknown);
+        agent(&mut known).record.duplicates = [A, B].into();
+        assert_eq!(outcome_without_probe(&known), Outcome::Wrong);
     }
 
     #[test]
