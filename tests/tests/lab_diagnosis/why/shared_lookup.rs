@@ -10,7 +10,7 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use super::{MAC_B, expect_output, expect_reachable, expect_unreachable, expect_why};
+use super::{MAC_B, expect_output, expect_reachable, expect_why};
 use crate::rig::{Rig, STEER};
 
 const NO_FLAGS: &[&str] = &[];
@@ -93,7 +93,7 @@ fn followers_share_source_binding_even_when_stale() {
     // Give the source a row with a MAC that is not the host's.
     rig.insert_source_binding(moved_ip);
     rig.lab.sync().unwrap();
-    expect_unreachable(&rig, Network(1), moved_ip);
+    // A packet would start healing's repair, so only `why` shows that the row is stale.
     let expected = [why_text, "the probe has corrected the row"];
     expect_why(&rig, &format!("tenant-1 {moved_ip}"), EXIT_FAULT, &expected);
     expect_reachable(&rig, Network(1), moved_ip);
