@@ -20,6 +20,8 @@ use crate::{
 
 /// The longest outage of a sender that would lose nothing without the agent.
 const MAX_HARM: Duration = Duration::from_secs(3);
+/// By this time, Linux has usually given up a former holder's MAC without the agent's help.
+pub const ABSENCE: Duration = Duration::from_secs(35);
 /// Long enough for the host's own probe.
 const TIME_TO_RELAPSE: Duration = Duration::from_secs(12);
 

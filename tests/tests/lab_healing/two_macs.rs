@@ -10,7 +10,7 @@ use neighsteer_tests::{
     control_plane::wait_for_meter_refill,
     failovers::{
         Failover, INTERFACE, Kind,
-        two_macs::{Role, TwoMacs, assert_outages_within_limits},
+        two_macs::{ABSENCE, Role, TwoMacs, assert_outages_within_limits},
     },
     frames::{arp_announcement, unsolicited_advertisement},
     healing::{MAX_OUTAGE, healing_agent},
@@ -20,9 +20,6 @@ use neighsteer_tests::{
 
 /// How long an announced machine takes to serve.
 const TIME_TO_SERVE: Duration = Duration::from_secs(15);
-/// By this time, Linux has usually given up a former holder's MAC without the agent's help.
-const ABSENCE: Duration = Duration::from_secs(35);
-
 /// Linux keeps a MAC through a stall this long if it has answered TCP.
 const STALL: Duration = Duration::from_secs(20);
 

@@ -5,13 +5,16 @@ use std::time::Duration;
 use neighsteer_tests::{
     failovers::{
         assert_misleading_failovers_heal,
-        two_macs::{Role, TwoMacs, assert_outages_within_limits},
+        two_macs::{ABSENCE, Role, TwoMacs, assert_outages_within_limits},
     },
     healing::{agent_with_assignments, heal_each_fault},
     lab::{FlowSet, Lab, Network},
     rig::Rig,
     vm,
 };
+
+/// How long an announced machine takes to serve.
+const TIME_TO_SERVE: Duration = Duration::from_secs(15);
 
 /// To cover both modes, the agent runs with `--heal` on Linux 6.1 and with `--steer` on the other
 /// kernel.
@@ -46,14 +49,13 @@ fn assert_former_holders_get_no_traffic(rig: &Rig) {
     let mut vip = TwoMacs::start(rig, 21, Role::Vips(1));
     let mut slow = TwoMacs::start(rig, 22, Role::Vips(1));
     vip.warm_up();
-    slow.begin_slow_failover(&[Network(1)]);
     vip.move_silently();
+    // OVN probes a row after a minute, so the other faults begin late.
+    vip.keep_sending_until(ABSENCE - TIME_TO_SERVE);
+    slow.begin_slow_failover(&[Network(1)]);
     gateway.fail_over_missed_by(&[Network(1)]);
-    vip.warm_up();
-    // After a shorter absence, Linux would still have the former holder's MAC.
-    vip.keep_sending_until(Duration::from_secs(12));
+    vip.keep_sending_until(ABSENCE);
     vip.bring_former_holder_back();
-    slow.end_slow_failover(Duration::from_secs(15));
-    vip.keep_sending_until(Duration::from_secs(8));
+    slow.end_slow_failover(TIME_TO_SERVE);
     assert_outages_within_limits(rig, &[gateway, vip, slow]);
 }
