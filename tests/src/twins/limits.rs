@@ -78,7 +78,7 @@ pub(super) struct LimitTracker {
     steered_addresses: BTreeSet<Address>,
     /// Addresses whose traffic has not shown which MAC works, so that a repair can be slow.
     misleading_traffic: BTreeSet<Address>,
-    /// Addresses that have moved at least twice, so that the agent may know another live MAC.
+    /// Gateways and nodes that have moved twice, so that the agent may know another live MAC.
     moved_twice: BTreeSet<Address>,
 }
 
@@ -144,7 +144,8 @@ impl LimitTracker {
             Step::Move(address, _) => {
                 self.non_owner_macs.remove(&address);
                 self.silently_moved.insert(address);
-                if self.moved_at.insert(address, with.at).is_some() {
+                let has_own_rows = address.is_gateway() || address.is_peer();
+                if self.moved_at.insert(address, with.at).is_some() && has_own_rows {
                     self.moved_twice.insert(address);
                 }
                 self.unannounced.insert(address);

@@ -122,6 +122,8 @@ pub(crate) enum Class {
     Conflict,
     /// The periodic probe of a next hop.
     Periodic,
+    /// A follower's first packet through the shared lookup has had no answer.
+    SharedRow,
     /// The neighbour has sent little or no return traffic, or an earlier probe has failed.
     Routine,
     /// A replaced MAC whose successor may well be right.

@@ -21,6 +21,8 @@ use crate::base::{time::Millis, timers::TimerQueue};
 const MAX_ADDRESSES: usize = 4_096;
 /// How long a follower waits for a probe that has not had its turn yet. TCP tries again after 1 s.
 const MAX_WAIT_MS: u64 = 800;
+/// A silence that begins this soon after an answer has interrupted running traffic.
+const MAX_GAP_MS: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -82,7 +84,7 @@ impl NeighbourTable {
             match stage.zip(silence) {
                 Some((Stage::AwaitingAnswer(at), (path, since))) => {
                     let trigger = Trigger::SharedRow(path, since);
-                    let mut probe = Probe::new((ip, path.1), trigger, Class::Routine, now);
+                    let mut probe = Probe::new((ip, path.1), trigger, Class::SharedRow, now);
                     probe.retransmit_ms = SLOW_RETRANSMIT_MS;
                     self.request(probe, now);
                     let until = now.after(SLOW_RETRANSMIT_MS);
@@ -139,7 +141,7 @@ impl NeighbourTable {
         let may_be_stalled = traffic.answers >= MIN_TWO_WAY_ANSWERS
             && traffic
                 .answered_at
-                .is_some_and(|at| now.since(at) < LINUX_TIMEOUT_MS)
+                .is_some_and(|at| since.since(at) < MAX_GAP_MS && now.since(at) < LINUX_TIMEOUT_MS)
             && schedule.is_other_mac_known(mac);
         (since <= sent_at.after(ANSWER_TIMEOUT_MS) && !may_be_stalled).then_some((path, since))
     }

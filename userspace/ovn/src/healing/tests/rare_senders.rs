@@ -115,8 +115,7 @@ fn check_that_found_a_mac_dead_does_not_mark_its_traffic_as_one_way() {
             world.receive(HOST, Event::Claim(NEW_MAC));
             world.advance_ms(PAUSE_MS);
             world.send_packet(stream, NEW_MAC);
-            // Until then, a silence of `NEW_MAC` may be a stall, and `LAST_MAC` a former holder.
-            world.advance_ms(33_000);
+            world.advance_ms(PAUSE_MS);
         }
     });
 }

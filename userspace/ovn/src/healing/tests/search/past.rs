@@ -32,7 +32,7 @@ pub(super) struct Destination {
     /// Whether it had shown the node that it lives, at the last step. Whether another MAC has sent a frame.
     pub(super) is_known: bool,
     pub(super) is_other_mac_known: bool,
-    /// Whether it has lately answered two-way traffic, and another MAC is known.
+    /// Whether its silence has lately interrupted two-way traffic, and another MAC is known.
     pub(super) may_be_stalled: bool,
     /// Whether it has replied to a check after its last answer.
     pub(super) has_passed_check: bool,
@@ -201,9 +201,11 @@ impl Past {
         let is_other_mac_known = seen.any(|other| other != mac);
         let two_way = traffic.filter(|traffic| traffic.answers >= 3);
         let answered_at = two_way.and_then(|traffic| traffic.answered_at);
+        let was_running = |at| silent_since.unwrap_or(world.now).since(at) < 2_000;
         Destination {
             may_be_stalled: is_other_mac_known
-                && answered_at.is_some_and(|at| world.now.since(at) < MAX_ABSENCE_MS),
+                && answered_at
+                    .is_some_and(|at| was_running(at) && world.now.since(at) < MAX_ABSENCE_MS),
             resets: self.setup.acknowledges(role),
             has_replied_to_node: world.repliers_to_node.contains(&mac),
             was_only_replier: world.only_replier == Some(mac),
