@@ -23,6 +23,8 @@ const MIN_USAGE_MS: u64 = 5_000;
 const MAX_PACKET_INS: u32 = 3 * METER_RATE;
 /// How long a pair's first use is remembered.
 const RETENTION_MS: u64 = 300_000;
+/// A packet after this pause counts as a first packet too, because the host may have moved meanwhile.
+const MIN_PAUSE_MS: u64 = 2_000;
 /// Maximum number of neighbours tracked per follower.
 const MAX_NEIGHBOURS: usize = 4_096;
 const SECOND_MS: u64 = 1_000;
@@ -30,6 +32,7 @@ const SECOND_MS: u64 = 1_000;
 #[derive(Debug)]
 struct Usage {
     first_seen: Millis,
+    last_seen: Millis,
     packet_ins: u32,
 }
 
@@ -50,12 +53,14 @@ impl UsedPairs {
         }
         let usage = neighbours.entry(ip).or_insert(Usage {
             first_seen: now,
+            last_seen: now,
             packet_ins: 0,
         });
         usage.packet_ins = usage.packet_ins.saturating_add(1);
-        if usage.packet_ins == 1 {
+        if usage.packet_ins == 1 || now.since(usage.last_seen) >= MIN_PAUSE_MS {
             self.first_packets.push((follower, ip));
         }
+        usage.last_seen = now;
         if now.since(usage.first_seen) >= MIN_USAGE_MS || usage.packet_ins >= MAX_PACKET_INS {
             self.qualified.insert((follower, ip));
         }
@@ -93,5 +98,24 @@ impl MeterCounts {
             *count = 0;
             self.is_exceeded = true;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packet_after_a_pause_is_a_first_packet() {
+        let mut pairs = UsedPairs::default();
+        let follower = PortKeys {
+            datapath: 1,
+            port: 2,
+        };
+        let counts = [0, 1_000, 2_500, 4_500, 4_600].map(|at| {
+            pairs.record_packet_in(follower, [172, 18, 0, 9].into(), Millis(at));
+            pairs.first_packets.len()
+        });
+        assert_eq!(counts, [1, 1, 1, 2, 2]);
     }
 }
