@@ -55,15 +55,37 @@ impl ParsedHeaders {
     #[must_use]
     pub fn target_bytes<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
         match self.kind {
-            Kind::ArpRequest => {
+            Kind::ArpRequest | Kind::NeighborSolicitation => self.target_field(frame),
+            _ => None,
+        }
+    }
+
+    /// The target address of any ARP frame, NS, NA or Redirect, as bytes. In an ARP reply, that is the
+    /// address of the host that has asked.
+    #[inline(always)]
+    #[must_use]
+    pub fn target_field<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
+        match self.kind {
+            Kind::ArpRequest | Kind::ArpReply | Kind::ArpProbe | Kind::ArpAnnouncement => {
                 let [a, b, c, d] = frame.load_computed(self.message_offset + wire::ARP_TARGET)?;
                 Some([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d])
             }
-            Kind::NeighborSolicitation => {
+            Kind::NeighborSolicitation | Kind::NeighborAdvertisement | Kind::Redirect => {
                 frame.load_computed(self.message_offset + wire::NDP_TARGET)
             }
             _ => None,
         }
+    }
+
+    /// The IPv6 source and destination of NDP without extension headers.
+    #[must_use]
+    pub fn ipv6_addresses<F: Frame>(&self, frame: &F) -> Option<[Ipv6Addr; 2]> {
+        if self.kind < Kind::NeighborSolicitation {
+            return None;
+        }
+        let source = self.ipv6_source_offset(frame)?;
+        let load = |offset| frame.load_computed::<16>(offset).map(Ipv6Addr::from);
+        Some([load(source)?, load(source + 16)?])
     }
 
     /// Returns the claimed sender. Returns `None` for Redirects and `ArpOther`, if the address is

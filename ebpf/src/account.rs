@@ -33,16 +33,22 @@ static NEIGHBOURS: LruHashMap<NeighbourKey, NeighbourCounts, NEIGHBOURS_MAX_ENTR
 #[btf_map]
 static REQUESTS: LruHashMap<RequestKey, RequestCounts, REQUESTS_MAX_ENTRIES> = LruHashMap::new();
 
-/// The number of packets other than ARP and NDP that have taken the slow path on an uplink.
+/// See [`neighsteer_common::abi::SLOW_PACKETS`].
 #[btf_map]
-static SLOW_PACKETS: PerCpuArray<u64, 1> = PerCpuArray::new();
+static SLOW_PACKETS: PerCpuArray<[u64; 4], 1> = PerCpuArray::new();
 
-/// Counts a packet in [`SLOW_PACKETS`].
+/// Counts a packet in [`SLOW_PACKETS`]. A packet that looks incoming and has the bridge's MAC counts in
+/// both directions: it can be hairpinned, or come back from a switch.
 #[inline(always)]
-pub fn count_slow_packet() {
-    if let Some(count) = SLOW_PACKETS.get_ptr_mut(0) {
-        // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
-        unsafe { *count += 1 };
+pub fn count_slow_packet(is_neighbour: bool, is_outgoing: bool, has_own_source: bool) {
+    if let Some(counts) = SLOW_PACKETS.get_ptr_mut(0) {
+        // SAFETY: the indices are below 4. The value is per-CPU, and no other program runs on this CPU
+        // while we use it.
+        unsafe {
+            let arriving = counts.cast::<u64>().add(2 * usize::from(is_neighbour));
+            *arriving += u64::from(!is_outgoing);
+            *arriving.add(1) += u64::from(is_outgoing | has_own_source);
+        }
     }
 }
 

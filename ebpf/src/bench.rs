@@ -8,7 +8,7 @@
 )]
 
 use aya_ebpf::{
-    bindings::{TC_ACT_UNSPEC, xdp_action},
+    bindings::{TC_ACT_OK, TC_ACT_UNSPEC, xdp_action},
     btf_maps::Array,
     macros::{btf_map, classifier, xdp},
     programs::{TcContext, XdpContext},
@@ -34,10 +34,22 @@ pub fn tc_empty(_context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
+/// Stands for another vendor's program, which passes each packet and ends the chain.
+#[classifier]
+pub fn tc_pass(_context: TcContext) -> i32 {
+    TC_ACT_OK
+}
+
 /// A no-op baseline for `xdp_ingress`.
 #[xdp(frags)]
 pub fn xdp_empty(_context: XdpContext) -> u32 {
     xdp_action::XDP_PASS
+}
+
+/// Stands for a firewall.
+#[xdp(frags)]
+pub fn xdp_drop(_context: XdpContext) -> u32 {
+    xdp_action::XDP_DROP
 }
 
 /// Returns the packed verdict, for use with TEST_RUN.

@@ -1,6 +1,6 @@
 //! Sends ARP/NDP events to the agent through a ring buffer, rate-limited per CPU.
 
-use core::mem::{MaybeUninit, offset_of};
+use core::mem::offset_of;
 
 use aya_ebpf::{
     btf_maps::{PerCpuArray, RingBuf},
@@ -23,15 +23,22 @@ const WINDOW_SHIFT: u32 = 30;
 #[btf_map]
 static EVENTS: RingBuf<[u8; 0], EVENTS_BYTES> = RingBuf::new();
 
-/// How many more events each CPU may report in the current window, and how many it has lost.
+/// How many more events each CPU may report in the current window, and how many it has lost. New
+/// senders have their own budget, so that a flood of invalid frames hides none of them.
 #[btf_map]
-static BUDGET: PerCpuArray<EventBudget, 1> = PerCpuArray::new();
+static BUDGET: PerCpuArray<EventBudget, 2> = PerCpuArray::new();
 
 /// Writes one frame to the ring buffer. Counts it as lost if this CPU's budget for the second is
 /// spent, or the buffer is full.
 #[inline(always)]
-pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, now: u64) {
-    let Some(budget) = BUDGET.get_ptr_mut(0) else {
+pub fn report<C: Context>(
+    context: &C,
+    direction: Direction,
+    verdict: Verdict,
+    is_new_sender: bool,
+    now: u64,
+) {
+    let Some(budget) = BUDGET.get_ptr_mut(is_new_sender.into()) else {
         return;
     };
     // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
@@ -50,15 +57,28 @@ pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, n
         return;
     };
     budget.left -= 1;
-    capture(&mut entry, context, direction, verdict, now, budget.lost);
+    // SAFETY: the entry is reserved for a `FrameEvent`.
+    unsafe {
+        capture(
+            entry.as_mut_ptr(),
+            context,
+            direction,
+            verdict,
+            now,
+            budget.lost,
+        )
+    };
     budget.lost = 0;
     entry.submit(0);
 }
 
-/// Copies the frame and its metadata into a ring buffer entry.
+/// Copies the frame and its metadata into `event`.
+///
+/// # Safety
+/// `event` must be valid for writes.
 #[inline(always)]
-pub(crate) fn capture<C: Context>(
-    entry: &mut MaybeUninit<FrameEvent>,
+pub(crate) unsafe fn capture<C: Context>(
+    event: *mut FrameEvent,
     context: &C,
     direction: Direction,
     verdict: Verdict,
@@ -78,7 +98,6 @@ pub(crate) fn capture<C: Context>(
     };
     // This does not change the value, but proves to the verifier that it is in `1..=EVENT_BYTES`.
     let captured = (captured.wrapping_sub(1) & (EVENT_BYTES as u32 - 1)) + 1;
-    let event = entry.as_mut_ptr();
     // SAFETY: `event` is valid for writes, and this initialises each of its fields. `bytes` is
     // aligned like `u64`, and has room for `captured`.
     unsafe {

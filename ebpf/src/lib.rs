@@ -6,6 +6,7 @@ pub mod account;
 pub mod attempts;
 pub mod clock;
 pub mod events;
+pub mod frames;
 #[cfg(feature = "log")]
 pub mod log;
 pub mod mac_changes;

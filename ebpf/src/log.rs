@@ -1,8 +1,9 @@
 //! Logs each ARP or NDP frame through aya-log.
 
-use neighsteer_common::verdict::{Decision, Kind, Verdict};
-
-use crate::packet::Context;
+use neighsteer_common::{
+    abi::frames::FrameRecord,
+    verdict::{Decision, Kind},
+};
 
 /// Builds a table of space-padded variant names, indexed by discriminant. A table of `&str` won't
 /// work: the loader does not relocate it, and the verifier would check the copy once per string
@@ -24,22 +25,12 @@ macro_rules! names {
 static KINDS: [[u8; 22]; Kind::ALL.len()] = names!(Kind);
 static DECISIONS: [[u8; 9]; Decision::ALL.len()] = names!(Decision);
 
-/// Logs a verdict. This uses the agent's default log level, since it is only compiled in for
-/// debugging.
-#[inline(always)]
-pub fn frame<C: Context>(context: &C, verdict: Verdict) {
-    write(
-        context.interface_index(),
-        verdict.kind as usize,
-        verdict.decision as usize,
-    );
-}
-
-/// Not inlined, so that the caller keeps its registers.
+/// Logs a frame. This uses the agent's default log level, since it is only compiled in for
+/// debugging. Not inlined, so that the caller keeps its registers.
 #[inline(never)]
-fn write(interface_index: u32, kind: usize, decision: usize) {
+pub(crate) fn frame(record: &FrameRecord) {
     // The verifier needs the bounds checks, which the compiler would drop.
-    let [kind, decision] = core::hint::black_box([kind, decision]);
+    let [kind, decision] = core::hint::black_box([record.kind as usize, record.decision as usize]);
     if let (Some(kind), Some(decision)) = (KINDS.get(kind), DECISIONS.get(decision)) {
         // SAFETY: each row is a complete `str` padded with ASCII spaces.
         let (kind, decision) = unsafe {
@@ -48,12 +39,25 @@ fn write(interface_index: u32, kind: usize, decision: usize) {
                 str::from_utf8_unchecked(decision),
             )
         };
-        aya_log_ebpf::info!(
-            (),
-            "ifindex={} kind={} decision={}",
-            interface_index,
-            kind,
-            decision
-        );
+        macro_rules! log {
+            ($sender:expr, $target:expr) => {
+                aya_log_ebpf::info!(
+                    (),
+                    "ifindex={} kind={} decision={} mac={:mac} sender={:i} target={:i}",
+                    record.raw.interface_index,
+                    kind,
+                    decision,
+                    record.sender_mac,
+                    $sender,
+                    $target
+                )
+            };
+        }
+        if record.kind < Kind::NeighborSolicitation {
+            let ipv4 = |[.., a, b, c, d]: [u8; 16]| [a, b, c, d];
+            log!(ipv4(record.sender_address), ipv4(record.target));
+        } else {
+            log!(record.sender_address, record.target);
+        }
     }
 }

@@ -122,14 +122,17 @@ pub fn note_sender<C: Context>(
     // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_ns() };
     let lost_events = 0; // Losses are counted in `MAC_LOSSES` instead.
-    events::capture(
-        &mut entry,
-        context,
-        Direction::Ingress,
-        verdict,
-        now,
-        lost_events,
-    );
+    // SAFETY: the entry is reserved for a `FrameEvent`.
+    unsafe {
+        events::capture(
+            entry.as_mut_ptr(),
+            context,
+            Direction::Ingress,
+            verdict,
+            now,
+            lost_events,
+        )
+    };
     entry.submit(0);
     Some(())
 }

@@ -21,7 +21,7 @@ use neighsteer_common::{
     verdict::{Decision, Kind, Notes, Verdict},
 };
 use neighsteer_ebpf::{
-    account, attempts, clock, events, mac_changes, mac_number,
+    account, attempts, clock, events, frames, mac_changes, mac_number,
     packet::{Context, LinearData, Packet, ParsedPacket},
     peers,
     reachability::{self, EgressEnd, PacketRole},
@@ -69,8 +69,9 @@ fn tc_bulk(context: TcContext, flow: Flow) -> i32 {
 #[inline(never)]
 fn tc_first_of_tick(context: TcContext, flow: Flow) -> i32 {
     flow.remember();
-    account::count_slow_packet();
     let source_mac = LinearData::new(&context).load(SOURCE_MAC_OFFSET);
+    let has_own_source = is_bridge_mac(source_mac.map_or(0, mac_number));
+    account::count_slow_packet(false, context.is_outgoing(), has_own_source);
     if source_mac.is_some_and(attempts::is_sampled) {
         tc_note_attempt(copy(&context));
     }
@@ -101,7 +102,7 @@ fn copy(context: &TcContext) -> TcContext {
 /// Tracks a packet that is neither bulk traffic, ARP nor NDP.
 #[inline(never)]
 fn tc_note_other(context: TcContext) {
-    account::count_slow_packet();
+    tc_count_other(copy(&context));
     let is_attempt = tc_note_attempt(copy(&context));
     let role = if data::is_refusal(&Packet(&context)) {
         PacketRole::Refusal
@@ -111,6 +112,12 @@ fn tc_note_other(context: TcContext) {
         PacketRole::Data
     };
     tc_note_path_and_peer(context, role.hide_from_verifier());
+}
+
+#[inline(never)]
+fn tc_count_other(context: TcContext) {
+    let has_own_source = is_bridge_mac(source_mac(&context));
+    account::count_slow_packet(false, context.is_outgoing(), has_own_source);
 }
 
 /// Returns whether [`attempts`] has recorded the packet as an attempt or an answer.
@@ -163,8 +170,6 @@ fn tc_inspect(context: TcContext) -> i32 {
         {
             context.set_mark(settings.tag.wrapping_add(verdict.decision as u32));
         }
-        #[cfg(feature = "log")]
-        neighsteer_ebpf::log::frame(&context, verdict);
         if is_dropped {
             return TC_ACT_SHOT;
         }
@@ -187,12 +192,8 @@ pub fn xdp_ingress(context: XdpContext) -> u32 {
 /// The slow path of `xdp_ingress`, which is out of line for the same reason as that of tc.
 #[inline(never)]
 fn xdp_inspect(context: XdpContext) -> u32 {
-    if let Some(classified) = process_neighbour_frame(&context) {
-        #[cfg(feature = "log")]
-        neighsteer_ebpf::log::frame(&context, classified.verdict);
-        if classified.is_dropped {
-            return xdp_action::XDP_DROP;
-        }
+    if process_neighbour_frame(&context).is_some_and(|classified| classified.is_dropped) {
+        return xdp_action::XDP_DROP;
     }
     xdp_action::XDP_PASS
 }
@@ -221,15 +222,19 @@ fn process_neighbour_frame<C: Context>(context: &C) -> Option<Classified> {
         verdict.decision = Decision::Undecided;
     }
     scratch.set_verdict(verdict);
+    let frame = ParsedPacket(context);
+    scratch.set_sender(scratch.headers()?.sender(&frame), || source_mac(context));
+    scratch.set_vlan(scratch.headers()?.vlan(&frame));
 
     let now = clock::now_ns();
     count_frame(context, scratch, now);
+    frames::record(context, scratch, direction(context)?, now);
     // A frame that leaves by a port other than the uplink was already seen at its ingress port.
     if is_uplink() || !context.is_outgoing() {
         let is_new_sender = note_sender(context, scratch, now) == Some(true);
         let verdict = scratch.verdict()?;
         if is_new_sender || has_failed_check(verdict) {
-            events::report(context, direction(context)?, verdict, now);
+            events::report(context, direction(context)?, verdict, is_new_sender, now);
         }
     }
 
@@ -269,6 +274,12 @@ fn source_mac<C: Context>(context: &C) -> u64 {
         .map_or(0, mac_number)
 }
 
+#[inline(always)]
+fn is_bridge_mac(mac: u64) -> bool {
+    let (bridge_mac, _) = mac_and_vlan();
+    mac == bridge_mac
+}
+
 /// Counts a frame by its verdict, and for healing's rate limit if it leaves by the uplink.
 #[inline(always)]
 fn count_frame<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<()> {
@@ -282,11 +293,14 @@ fn count_frame<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<()
             now,
         );
     }
-    // A reply that OVN's flows make from a request is hairpinned, and so looks like an incoming
-    // frame. Its source MAC shows that it leaves.
-    let (bridge_mac, _) = mac_and_vlan();
-    if is_uplink() && (context.is_outgoing() || source_mac(context) == bridge_mac) {
-        reachability::count_sent_frame(scratch.verdict()?.kind, now);
+    if is_uplink() {
+        let has_own_source = is_bridge_mac(source_mac(context));
+        account::count_slow_packet(true, context.is_outgoing(), has_own_source);
+        // A reply that OVN's flows make from a request is hairpinned, and so looks like an incoming
+        // frame. Its source MAC shows that it leaves.
+        if context.is_outgoing() || has_own_source {
+            reachability::count_sent_frame(scratch.verdict()?.kind, now);
+        }
     }
     Some(())
 }
@@ -297,13 +311,11 @@ fn count_frame<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<()
 fn note_sender<C: Context>(context: &C, scratch: Scratch, now: u64) -> Option<bool> {
     // Routers don't learn from frames that are invalid or addressed to other hosts (`Normal`).
     let verdict = scratch.verdict()?;
-    if verdict.is_invalid() || matches!(verdict.decision, Decision::Normal) {
+    if verdict.is_invalid() || matches!(verdict.decision, Decision::Normal) || !scratch.has_sender()
+    {
         return None;
     }
     let frame = ParsedPacket(context);
-    scratch.set_sender(&scratch.headers()?.sender(&frame)?);
-    scratch.set_vlan(scratch.headers()?.vlan(&frame));
-
     let is_proxied = source_mac(context) != mac_number(scratch.sender().mac);
     let is_new = account::count_sender(
         context.interface_index(),

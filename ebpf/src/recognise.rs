@@ -21,6 +21,9 @@ enum Word {
     Vlan,
 }
 
+/// A flag in [`Word::MacAndRole`].
+const HAS_SENDER: u64 = 1 << 48;
+
 /// Per-CPU scratch space. The verifier loses track of values that pass through it.
 #[btf_map]
 static SCRATCH: PerCpuArray<[u64; Word::Vlan as usize + 1], 1> = PerCpuArray::new();
@@ -63,9 +66,15 @@ impl Scratch {
         Verdict::unpack(self.get(Word::Verdict) as u32)
     }
 
-    /// Stores the sender.
+    /// Stores the sender. Without one, [`Self::sender`] has `source_mac` and the address `::`.
     #[inline(always)]
-    pub fn set_sender(self, sender: &Sender) {
+    pub fn set_sender(self, sender: Option<Sender>, source_mac: impl FnOnce() -> u64) {
+        let Some(sender) = sender else {
+            self.set(Word::AddressHigh, 0);
+            self.set(Word::AddressLow, 0);
+            self.set(Word::MacAndRole, source_mac());
+            return;
+        };
         let [high, low] = address(sender.address);
         let role = match sender.role {
             MessageRole::Request => 0,
@@ -74,7 +83,17 @@ impl Scratch {
         };
         self.set(Word::AddressHigh, high);
         self.set(Word::AddressLow, low);
-        self.set(Word::MacAndRole, mac_number(sender.mac) | role << 56);
+        self.set(
+            Word::MacAndRole,
+            mac_number(sender.mac) | HAS_SENDER | role << 56,
+        );
+    }
+
+    /// Whether [`Self::set_sender`] has stored a sender.
+    #[inline(always)]
+    #[must_use]
+    pub fn has_sender(self) -> bool {
+        self.get(Word::MacAndRole) & HAS_SENDER != 0
     }
 
     /// Reads what [`Self::set_sender`] has stored.

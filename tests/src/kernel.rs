@@ -240,8 +240,11 @@ impl Programs {
             .0
             .map("SLOW_PACKETS")
             .context("missing SLOW_PACKETS map")?;
-        let counts = PerCpuArray::<_, u64>::try_from(map)?.get(&0, /* flags */ 0)?;
-        Ok(counts.iter().sum())
+        let counts = PerCpuArray::<_, [u64; 4]>::try_from(map)?.get(&0, /* flags */ 0)?;
+        Ok(counts
+            .iter()
+            .map(|[arriving, leaving, ..]| arriving + leaving)
+            .sum())
     }
 
     /// Runs a loaded XDP program once and checks that the frame is unmodified.

@@ -36,6 +36,7 @@ pub mod monitoring;
 pub mod new_neighbours;
 pub mod northbound;
 pub mod oracle;
+pub mod other_program;
 pub mod own_process;
 pub mod performance;
 pub mod plugin;

@@ -6,6 +6,7 @@
 //! or ICMP echo responder that it targets. Unanswered attempts suggest that a neighbour is
 //! unreachable.
 
+pub mod frames;
 mod layout;
 
 use crate::{
@@ -46,6 +47,9 @@ pub const EXPECTED: &str = "EXPECTED";
 pub const ANSWERED: &str = "ANSWERED";
 /// Number of slots in [`ANSWERED`].
 pub const ANSWERED_SLOTS: usize = 8_192;
+/// Name of the per-CPU array that counts an uplink's packets on the slow path. Its only value has data
+/// packets that arrive, those that leave, and then the same for ARP and NDP.
+pub const SLOW_PACKETS: &str = "SLOW_PACKETS";
 /// Name of the [`Settings`] global. It includes [`VERSION`], so the lookup fails on an object built
 /// for a different ABI.
 pub const SETTINGS: &str = "SETTINGS_V5";
@@ -67,7 +71,8 @@ pub const CHECKS_MAX_ENTRIES: usize = 64;
 pub const EVENTS: &str = "EVENTS";
 /// Size of [`EVENTS`] in bytes, enough for about 1,500 frames.
 pub const EVENTS_BYTES: usize = 256 << 10;
-/// Frames per second that each CPU may write to [`EVENTS`]. Further frames are counted as lost.
+/// How many first frames of senders each CPU may write to [`EVENTS`] in a second, and how many other
+/// frames. Further frames are counted as lost.
 pub const EVENTS_PER_SECOND: u32 = 250;
 /// Capture length of a [`FrameEvent`] in bytes, enough for any ARP frame and typical NDP.
 pub const EVENT_BYTES: usize = 128;

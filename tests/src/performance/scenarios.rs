@@ -182,7 +182,7 @@ pub const SCENARIOS: &[Scenario] = &[
                The kernel runs each program in a loop, so the caches are warmer than on a real node. The data packets are TCP, \
                except Geneve, and ARP is a reply. For the table of flows, a second program gives each packet a random one of the \
                source addresses, which adds to all rows alike. Two CPUs get the same flows. The C program has the same fast path \
-               and the same map lookups for ARP and NDP, but a simpler slow path.\n\n\
+               and the same map lookups for ARP and NDP, but a simpler slow path, and it records no frames.\n\n\
                To measure throughput, one core sends and receives through a veth pair, with the program at the receiving end.",
         charts: &[
             cost_chart("program-tc", "tc program, time per frame", "frame"),

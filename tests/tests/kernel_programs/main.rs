@@ -7,6 +7,7 @@ mod attempts;
 mod capabilities;
 mod errors;
 mod fast_path;
+mod frame_records;
 mod frames;
 mod lifecycle;
 mod links;

@@ -4,6 +4,7 @@
 mod busy;
 mod dpu;
 mod errors;
+mod events;
 mod exclusion;
 mod handover;
 mod hangs;

@@ -9,6 +9,7 @@ mod healthy;
 mod linux_model;
 mod lookups;
 mod no_harm;
+mod other_programs;
 mod ownership;
 mod pitfalls;
 mod rare_senders;

@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
+use aya::programs::TcAttachType;
 use neighsteer_tests::{
     failovers::{
         assert_misleading_failovers_heal,
         two_macs::{ABSENCE, Role, TwoMacs, assert_outages_within_limits},
     },
-    healing::{agent_with_assignments, heal_each_fault},
-    lab::{FlowSet, Lab, Network},
+    healing::{
+        agent_with_assignments, assert_host_move_heals, heal_each_fault, healing_agent,
+        routed_streams,
+    },
+    lab::{BRIDGE, FlowSet, Lab, Network},
+    other_program::{OtherProgram, assert_no_incident_so_far},
     rig::Rig,
+    tools::run_checked,
     vm,
 };
 
@@ -40,6 +46,42 @@ fn stale_macs_are_healed_behind_bond() {
     assert_former_holders_get_no_traffic(&rig);
     heal_each_fault(&rig);
     assert_misleading_failovers_heal(&rig, Network(1));
+}
+
+/// netobserv's mode `tc` deletes the clsact qdisc, and ends the chain at priority 1.
+#[test]
+#[ignore = "needs `cargo xtask vm run`"]
+fn filter_in_a_new_qdisc_is_named_if_it_hides_packets() {
+    if vm::skip_outside_vm() {
+        return;
+    }
+    let builder = Lab::builder().kernel_datapath().udns(1);
+    let rig = Rig::from_lab(builder.pods_on_networks([1]).start().unwrap());
+    let _agent = healing_agent(&rig, &["--heal"]);
+    let _streams = routed_streams(&rig, Network(1));
+    let is_clsact = rig.status()["datapath"][0]["mode"] == "clsact";
+    let delete_qdisc = || {
+        let mut tc = rig.lab.node_netns().command("tc");
+        run_checked(tc.args(["qdisc", "del", "dev", &rig.lab.uplink(), "clsact"]));
+    };
+    if is_clsact {
+        delete_qdisc();
+    }
+    let _other = OtherProgram::as_filter(&rig, TcAttachType::Ingress);
+    // With TCX, our program runs before all filters.
+    if is_clsact {
+        rig.wait_until_status("the filter to be named", |status| {
+            let reason = status["datapath"][0]["hidden"].as_str();
+            reason.is_some_and(|it| it.contains("tc_pass (tc filter of priority 1)"))
+        });
+        delete_qdisc();
+        rig.wait_until_status("the packets to be seen again", |status| {
+            status["datapath"][0]["hidden"].is_null()
+                && status["healing"][BRIDGE]["state"] == "active"
+        });
+    }
+    assert_no_incident_so_far(&rig);
+    assert_host_move_heals(&rig, Network(1));
 }
 
 /// A former gateway and a VIP's former holder answer ARP and NDP, and serve nothing. Another former

@@ -7,6 +7,7 @@ use neighsteer_common::{
     abi::{self, Direction},
     frame::OuterTag,
     verdict::Verdict,
+    wire::ETHERNET_TYPE_OFFSET,
 };
 
 use super::{error::DatapathError, read};
@@ -32,6 +33,18 @@ pub struct Event {
 }
 
 impl Event {
+    /// The frame's first bytes as they were on the wire, with the VLAN tag that the kernel stripped.
+    #[must_use]
+    pub fn wire_bytes(&self) -> Vec<u8> {
+        let (macs, rest) = self
+            .bytes
+            .split_at(self.bytes.len().min(ETHERNET_TYPE_OFFSET));
+        let tag = self
+            .outer_tag
+            .map(|tag| [tag.tpid, tag.tci].map(u16::to_be_bytes));
+        [macs, tag.as_slice().as_flattened().as_flattened(), rest].concat()
+    }
+
     /// Decodes an [`abi::FrameEvent`]. Returns `None` if it is truncated or contains an unknown
     /// value from a newer version.
     pub(crate) fn decode(mut event: &[u8]) -> Option<Self> {

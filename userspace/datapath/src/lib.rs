@@ -9,6 +9,8 @@
 //! | `checks` | The number of frames that failed each check, which survives a re-attach |
 //! | `neighbours` | Counters for each sender, which survive a re-attach |
 //! | `events` | ARP and NDP events that the agent has not read yet |
+//! | `frames`, `frame_count` | The latest ARP and NDP frames, and how many there have been |
+//! | `slow_packets` | The number of packets on the slow path, which shows that packets reach the program |
 //! | `requests` | The addresses for which this node has sent ARP requests or neighbour solicitations |
 //! | `attempts`, `expected`, `silent` | This node's TCP SYNs and echo requests without a reply |
 //! | `answered` | The ports and hosts that have replied to a SYN or an echo request |
@@ -43,6 +45,7 @@ pub mod bpffs;
 pub mod detach;
 pub mod error;
 pub mod events;
+pub mod frames;
 pub mod hook;
 mod links;
 pub mod load;
@@ -52,6 +55,7 @@ mod lru;
 pub mod mac_changes;
 pub mod neighbor_socket;
 pub mod netlink;
+pub mod other_programs;
 pub mod other_versions;
 mod owners;
 pub mod packet;

@@ -30,9 +30,6 @@ pub(crate) const MAPS: [&str; 8] = [
     reachability::SENT_FRAMES,
 ];
 
-/// The offset of a VLAN tag in a frame: after the two MACs.
-const TAG_OFFSET: usize = 12;
-
 /// A valid ARP frame, NS or NA received on the uplink from a sender that is new or has changed its
 /// MAC.
 ///
@@ -85,17 +82,9 @@ impl MacChanges {
                 break event;
             }
         };
-        let mut frame = event.bytes;
-        if let Some(tag) = event.outer_tag
-            && frame.len() >= TAG_OFFSET
-        {
-            let tag = [tag.tpid, tag.tci].into_iter().flat_map(u16::to_be_bytes);
-            frame.splice(TAG_OFFSET..TAG_OFFSET, tag);
-        }
-
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
         Some(MacChange {
-            frame,
+            frame: event.wire_bytes(),
             age: now.saturating_sub(Duration::from_nanos(event.at_ns)),
             lost: self.take_losses().unwrap_or(0),
         })

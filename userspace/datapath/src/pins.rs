@@ -7,7 +7,10 @@ use std::{
 };
 
 use aya::programs::TcAttachType;
-use neighsteer_common::abi;
+use neighsteer_common::abi::{
+    self,
+    frames::{FRAME_COUNT, FRAMES},
+};
 
 use super::error::{DatapathError, cannot};
 
@@ -79,7 +82,7 @@ impl Pins {
 
     /// The names and pin paths of the maps that the next attachment reuses, except
     /// [`crate::mac_changes::MAPS`].
-    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 9] {
+    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 11] {
         [
             abi::COUNTERS,
             abi::CHECKS,
@@ -90,6 +93,8 @@ impl Pins {
             abi::ANSWERED,
             abi::SILENT,
             abi::EVENTS,
+            FRAMES,
+            FRAME_COUNT,
         ]
         .map(|name| (name, self.map(name)))
     }
@@ -102,6 +107,8 @@ impl Pins {
             abi::EXPECTED,
             abi::ANSWERED,
             abi::SILENT,
+            FRAMES,
+            FRAME_COUNT,
         ]
         .contains(&name)
     }

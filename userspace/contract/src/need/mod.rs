@@ -82,6 +82,8 @@ pub enum NoEvidence {
     HardwareOffload,
     Dpdk,
     Xdp,
+    /// Another tc program runs first, and does not pass packets on.
+    OtherProgram,
     /// `--datapath none` is set, or the uplink has no interface for the program.
     #[serde(other)]
     NoProgram,
@@ -458,6 +460,7 @@ impl fmt::Display for NoEvidence {
             Self::HardwareOffload => "with hardware offload, packets bypass the eBPF program",
             Self::Dpdk => "with DPDK, packets bypass the eBPF program",
             Self::Xdp => "--datapath xdp sees no outgoing packets",
+            Self::OtherProgram => "another program hides packets from the eBPF program",
             Self::NoProgram => "no eBPF program runs on the uplink",
         })
     }

@@ -26,6 +26,8 @@ pub(super) struct PendingAttachment<'a> {
     pub(super) interface_index: u32,
     /// Whether Open vSwitch offloads the interface through tc, and so creates its qdisc.
     pub(super) is_offloaded: bool,
+    /// Whether new TCX links replace the earlier ones, which would keep their place in the chain.
+    pub(super) takes_first_place: bool,
     pub(super) warnings: Vec<Warning>,
     pub(super) pins: &'a Pins,
     /// Pins left by other ABI versions, to be removed once the program is attached.

@@ -9,7 +9,9 @@ use serde::Serialize;
 use super::{
     bpffs,
     error::{DatapathError, cannot_list},
-    load, lru, mac_changes, other_versions,
+    load, lru, mac_changes,
+    other_programs::foreign_ahead,
+    other_versions,
     pins::Pins,
     renamed,
 };
@@ -75,7 +77,32 @@ pub fn attach_member(
     bond: &[String],
     is_offloaded: bool,
 ) -> Result<Attached, DatapathError> {
-    load_and_attach(options, load::OBJECT, bond, is_offloaded)
+    load_and_attach(
+        options,
+        load::OBJECT,
+        bond,
+        is_offloaded,
+        /* takes_first_place */ false,
+    )
+}
+
+/// Like [`attach_member`], but takes the first place among the TCX programs even if they cannot be
+/// listed. A few frames may be counted twice.
+///
+/// # Errors
+/// See [`attach`].
+pub fn attach_member_first(
+    options: &AttachOptions,
+    bond: &[String],
+    is_offloaded: bool,
+) -> Result<Attached, DatapathError> {
+    load_and_attach(
+        options,
+        load::OBJECT,
+        bond,
+        is_offloaded,
+        /* takes_first_place */ true,
+    )
 }
 
 /// Like [`attach`], but loads the ELF file `object` instead of the embedded one.
@@ -85,7 +112,13 @@ pub fn attach_member(
 pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached, DatapathError> {
     let bond = &[];
     let is_offloaded = false;
-    load_and_attach(options, object, bond, is_offloaded)
+    load_and_attach(
+        options,
+        object,
+        bond,
+        is_offloaded,
+        /* takes_first_place */ false,
+    )
 }
 
 fn load_and_attach(
@@ -93,6 +126,7 @@ fn load_and_attach(
     object: &[u8],
     bond: &[String],
     is_offloaded: bool,
+    takes_first_place: bool,
 ) -> Result<Attached, DatapathError> {
     let interface = &options.interface;
     let no_interface = |_| DatapathError::NoInterface {
@@ -142,6 +176,7 @@ fn load_and_attach(
     let mut maps = Vec::new();
     let mut replacement_maps: Vec<_> = mac_changes::MAPS
         .into_iter()
+        .chain([abi::SLOW_PACKETS])
         .map(|name| (ebpf.take_map(name), pins.map(name)))
         .collect();
     for (name, pin) in pins.maps() {
@@ -159,10 +194,13 @@ fn load_and_attach(
     }
 
     let replaced = earlier_ingress.link.is_some() || earlier_ingress.has_filter;
+    let takes_first_place =
+        takes_first_place || !foreign_ahead(interface, &options.bpffs, Mode::Tcx).is_empty();
     let mut pending = PendingAttachment {
         options,
         interface_index,
         is_offloaded,
+        takes_first_place,
         warnings: Vec::new(),
         pins: &pins,
         other_version_pins,

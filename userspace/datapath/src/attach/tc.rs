@@ -67,10 +67,11 @@ impl PendingAttachment<'_> {
         mut earlier: EarlierAttachment,
         attach_type: TcAttachType,
     ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
-        // Swap the program in an existing TCX link, unless clsact is forced. Otherwise create a
-        // new attachment.
+        // Swap the program in an existing TCX link, unless clsact is forced or the link must move.
+        // Otherwise create a new attachment.
+        let may_swap = !self.options.clsact && !self.takes_first_place;
         let (mode, old_link) = match earlier.link.take() {
-            Some(existing) if !self.options.clsact && existing.link_type == Some(LinkType::Tcx) => {
+            Some(existing) if may_swap && existing.link_type == Some(LinkType::Tcx) => {
                 let link = SchedClassifierLink::try_from(existing.link)
                     .map_err(|error| self.attach_error(error))?;
                 let id = program
@@ -116,12 +117,8 @@ impl PendingAttachment<'_> {
         if self.options.clsact {
             return self.attach_clsact(program, has_filter, attach_type);
         }
-        // Run closest to the wire, because other programs may modify the frame.
-        let order = match attach_type {
-            TcAttachType::Egress => LinkOrder::last(),
-            _ => LinkOrder::first(),
-        };
-        let order = TcAttachOptions::TcxOrder(order);
+        // Run first, because any program can end the chain. Ours never does, except to drop a frame.
+        let order = TcAttachOptions::TcxOrder(LinkOrder::first());
         match program.attach_with_options(&self.options.interface, attach_type, order) {
             Ok(id) => {
                 self.pin_tcx_link(program, id, attach_type)?;

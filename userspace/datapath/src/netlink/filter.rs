@@ -15,6 +15,7 @@ use super::{
     message::{Request, attribute, read_text, read_u32},
     socket::query,
 };
+use crate::other_programs::OtherProgram;
 
 /// Our filter's tc priority. It runs ahead of auto-assigned priorities, which count down
 /// from 49152.
@@ -50,12 +51,66 @@ const BPF_NAME: u16 = 7;
 /// `TCA_BPF_ID`.
 const BPF_ID: u16 = 11;
 
+/// A tc filter.
+struct Filter {
+    priority: u32,
+    handle: u32,
+    /// The name of the filter's program, or else the filter's kind.
+    name: String,
+    program_id: Option<u32>,
+}
+
+impl Filter {
+    /// Returns `None` for the message that introduces each priority, which has no options.
+    fn parse(body: &[u8]) -> Option<Self> {
+        let attributes = body.get(TC_HEADER_LEN..)?;
+        let kind = attribute(attributes, KIND)?;
+        let options = attribute(attributes, OPTIONS)?;
+        let bpf_option = |option| attribute(options, option).filter(|_| read_text(kind) == "bpf");
+        Some(Self {
+            // The upper half of `tcm_info` is the priority.
+            priority: read_u32(body.get(INFO_OFFSET..)?)? >> 16,
+            handle: read_u32(body.get(HANDLE_OFFSET..)?)?,
+            name: read_text(bpf_option(BPF_NAME).unwrap_or(kind)),
+            program_id: bpf_option(BPF_ID).and_then(read_u32),
+        })
+    }
+
+    fn is_ours(&self) -> bool {
+        self.handle == u32::from(HANDLE)
+            && self.priority == u32::from(PRIORITY)
+            && self.name == abi::TC_INGRESS
+    }
+}
+
 /// Returns the ID of the program attached to our filter, or `None` if the filter or the clsact
 /// qdisc does not exist.
 pub(crate) fn program_id(
     interface_index: u32,
     attach_type: TcAttachType,
 ) -> io::Result<Option<u32>> {
+    let ours = filters(interface_index, attach_type)?
+        .into_iter()
+        .find(Filter::is_ours);
+    Ok(ours.and_then(|filter| filter.program_id))
+}
+
+/// Lists the filters that run before ours, or returns `None` if ours is not found.
+pub(crate) fn ahead(interface_index: u32, attach_type: TcAttachType) -> Option<Vec<OtherProgram>> {
+    let filters = filters(interface_index, attach_type).ok()?;
+    let position = filters.iter().position(Filter::is_ours)?;
+    let others = filters
+        .into_iter()
+        .take(position)
+        .map(|filter| OtherProgram {
+            name: filter.name,
+            place: format!("tc filter of priority {}", filter.priority),
+        });
+    Some(others.collect())
+}
+
+/// Lists the filters of one hook, in the order in which they run.
+fn filters(interface_index: u32, attach_type: TcAttachType) -> io::Result<Vec<Filter>> {
     let parent = match attach_type {
         TcAttachType::Egress => CLSACT_EGRESS,
         _ => CLSACT_INGRESS,
@@ -69,22 +124,10 @@ pub(crate) fn program_id(
         &[0; 4],
     ]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    let parse_program_id = |body: &Vec<u8>| {
-        let attributes = body.get(TC_HEADER_LEN..)?;
-        let options = attribute(attributes, OPTIONS)?;
-        let handle = read_u32(body.get(HANDLE_OFFSET..)?)?;
-        // The upper half of `tcm_info` is the priority.
-        let priority = read_u32(body.get(INFO_OFFSET..)?)? >> 16;
-        let is_ours = handle == u32::from(HANDLE)
-            && priority == u32::from(PRIORITY)
-            && read_text(attribute(attributes, KIND)?) == "bpf"
-            && read_text(attribute(options, BPF_NAME)?) == abi::TC_INGRESS;
-        if !is_ours {
-            return None;
-        }
-        read_u32(attribute(options, BPF_ID)?)
-    };
-    Ok(bodies.iter().find_map(parse_program_id))
+    Ok(bodies
+        .iter()
+        .filter_map(|body| Filter::parse(body))
+        .collect())
 }
 
 /// Returns the type of the ingress qdisc (`ingress` or `clsact`), if there is one.

@@ -29,6 +29,8 @@ const PARENT: u16 = 5;
 const INFO: u16 = 18;
 const INFO_KIND: u16 = 1;
 const INFO_DATA: u16 = 2;
+/// `IFLA_STATS64`, which begins with `rx_packets` and `tx_packets`.
+const STATISTICS: u16 = 23;
 /// `IFLA_VLAN_ID`.
 const VLAN_ID: u16 = 1;
 /// `IFLA_LINK_NETNSID`: the parent is in another network namespace.
@@ -118,6 +120,16 @@ pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
         Some((flags & RUNNING != 0, losses.unwrap_or(0)))
     };
     bodies.iter().find_map(read_carrier).ok_or_else(malformed)
+}
+
+/// Returns how many packets the interface has received and sent.
+pub(crate) fn packet_counts(interface_index: u32) -> io::Result<[u64; 2]> {
+    let bodies = query(SockProtocol::NetlinkRoute, &link_request(interface_index))?;
+    let read_counts = |body: &Vec<u8>| {
+        let (counts, _) = attribute(body.get(HEADER_LEN..)?, STATISTICS)?.as_chunks();
+        Some(counts.first_chunk()?.map(u64::from_ne_bytes))
+    };
+    bodies.iter().find_map(read_counts).ok_or_else(malformed)
 }
 
 /// Returns the XDP mode and program IDs, or `None` if no XDP program is attached.

@@ -17,8 +17,8 @@ mod socket;
 mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
-pub(crate) use link::xdp;
 pub use link::{Link, LinkTable, carrier, vlans};
+pub(crate) use link::{packet_counts, xdp};
 pub use neighbour::{all_neighbours, neighbours};
 pub use neighbour_watch::{WatchedNeighbour, watch_neighbours};
 pub use route::route_to;

@@ -17,6 +17,8 @@ pub enum BlindSpot {
     /// No tc program is attached to the uplink, either because it is disabled or because the kernel
     /// rejected it.
     NoProgram,
+    /// Another tc program runs first, and does not pass packets on.
+    OtherProgram,
 }
 
 impl BlindSpot {
@@ -45,6 +47,7 @@ impl fmt::Display for BlindSpot {
             Self::Bond => {
                 "on an Open vSwitch bond, no eBPF program sees both a packet and its answer"
             }
+            Self::OtherProgram => "another program hides packets from the eBPF program",
             Self::NoProgram => "no tc program runs on the uplink",
         })?;
         f.write_str(", so `silent-host` is not detected")?;

@@ -124,7 +124,7 @@ enum Command {
     Neighbors(commands::neighbors::NeighborsArgs),
     /// Show rates, incidents and neighbours, refreshed every two seconds
     Top(commands::top::TopArgs),
-    /// Show ARP and NDP events as they happen: new hosts, changed MACs, invalid frames
+    /// Show ARP and NDP events as they happen: new hosts and repairs, or every frame
     Events(commands::events::EventsArgs),
     /// Show what is wrong on the external network, how it affects pods, and what to do
     ///

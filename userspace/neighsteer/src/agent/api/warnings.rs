@@ -72,6 +72,11 @@ pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {
             )));
         }
     }
+    for reason in status.datapath.iter().filter_map(|it| it.hidden.as_ref()) {
+        findings.push(warning(reason).with_advice(
+            "have the other program pass packets on with TCX_NEXT or TC_ACT_UNSPEC, or run it later",
+        ));
+    }
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
         if lookup.state == State::Unavailable {
             let text = shared_lookup_warning(lookup.reason.as_deref());

@@ -126,7 +126,7 @@ pub(crate) async fn run(
                 }
                 links = new_links;
             }
-            Some(outcome) = attachments.next_outcome() => {
+            outcome = attachments.next_outcome() => {
                 attachments.on_job_finished(outcome);
                 continue;
             }

@@ -170,7 +170,7 @@ impl Driver {
                 Ok(()) = self.host_ports.answers.changed() => self.on_host_ports_read(),
                 // Only wakes the loop; `run_pending_work` sends the writes.
                 () = or_pending(next_write_due.map(|due| sleep_until(due.into()))) => {}
-                Some(outcome) = self.attachments.next_outcome() => {
+                outcome = self.attachments.next_outcome() => {
                     self.attachments.on_job_finished(outcome);
                     self.exclude_shared_blocks();
                     self.configure_healers();

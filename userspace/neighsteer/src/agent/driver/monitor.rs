@@ -1,8 +1,10 @@
 //! Runs the neighbour monitor from the event loop and forwards its results to Kubernetes and the
 //! neighbour tables.
 
+use std::sync::Arc;
+
 use neighsteer_diagnosis::incidents::AgentMode;
-use neighsteer_ovn::steering::stand_down::Steerer;
+use neighsteer_ovn::{model::topology::BridgeGroup, steering::stand_down::Steerer};
 
 use super::Driver;
 use crate::agent::{
@@ -19,6 +21,13 @@ impl Driver {
         self.explain_silence_to_monitor();
 
         let topology = self.model.topology();
+        let visibility = |group: &BridgeGroup| {
+            (
+                Arc::clone(&group.bridge),
+                self.attachments.visibility(group),
+            )
+        };
+        self.monitor.visibility = topology.groups.iter().map(visibility).collect();
         let view = AgentView {
             topology,
             mirrors: self.mirrors.as_ref(),

@@ -28,4 +28,7 @@ pub(crate) struct DatapathStatus {
     pub(crate) error: Option<String>,
     /// Warnings from attaching the program, such as frames that its counters miss.
     pub(crate) warnings: Vec<String>,
+    /// Why the interface's packets do not reach the program, if another program hides them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hidden: Option<String>,
 }

@@ -152,7 +152,7 @@ impl Evidence {
         }
         self.tracks_paths = blind_spot.is_none();
         match blind_spot {
-            Some(reason) => Err(reason.to_owned()),
+            Some(reason) => Err(reason),
             None => Ok(()),
         }
     }

@@ -93,6 +93,8 @@ pub(super) struct Bridge {
     pub(super) attempts: Vec<Attempts>,
     /// Why the eBPF program misses some of the uplink's traffic, if it does.
     pub(super) blind_spot: Option<BlindSpot>,
+    /// Whether another program may have hidden the latest answers.
+    pub(super) has_missed_packets: bool,
     pub(super) carrier: Carrier,
     pub(super) own_addresses: OwnAddresses,
     /// Filters out frames that belong to the host's other interfaces.
@@ -123,6 +125,7 @@ impl Bridge {
             destinations: Destinations::default(),
             attempts: Vec::new(),
             blind_spot: None,
+            has_missed_packets: false,
             carrier: Carrier::default(),
             own_addresses: OwnAddresses::default(),
             host_traffic: HostTraffic::default(),
@@ -162,7 +165,8 @@ impl Bridge {
     ) {
         let ReadingTime { read_at, now } = time;
         self.kernel_neighbours = reading.kernel_neighbours;
-        let destinations = if self.blind_spot.is_none() {
+        // Attempts whose answers were hidden must be known, so that they are ignored later too.
+        let destinations = if matches!(self.blind_spot, None | Some(BlindSpot::OtherProgram)) {
             reading.destinations
         } else {
             None
@@ -239,7 +243,7 @@ impl Bridge {
         let carrier_was_lost = self
             .carrier
             .update(reading.links, last_received_at, read_at);
-        if carrier_was_lost {
+        if carrier_was_lost || self.has_missed_packets {
             self.destinations.ignore_until(read_at);
             self.requests = None;
         }

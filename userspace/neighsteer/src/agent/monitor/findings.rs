@@ -21,7 +21,7 @@ use super::{
     AgentView, NeighbourMonitor, ReadPath, Reading, bindings, bridge::ReadingTime,
     counters::millis_from_ns, services,
 };
-use crate::agent::bindings::node_ips::NodeBindings;
+use crate::agent::{bindings::node_ips::NodeBindings, ebpf::visibility::Visibility};
 
 impl NeighbourMonitor {
     /// Applies the counters, and updates the incidents. Returns those that started or ended, within
@@ -50,8 +50,12 @@ impl NeighbourMonitor {
             };
             let lacks_request_counts =
                 bridge_reading.requests.is_none() || self.hook != Some(Hook::Tc);
+            let visibility = self.visibility.get(&name).unwrap_or(&Visibility::Full);
+            bridge.has_missed_packets = *visibility != Visibility::Full;
             bridge.blind_spot = if lacks_request_counts {
                 Some(BlindSpot::NoProgram)
+            } else if matches!(visibility, Visibility::Hidden(_)) {
+                Some(BlindSpot::OtherProgram)
             } else {
                 BlindSpot::detect(agent.topology, group)
             };
@@ -172,7 +176,7 @@ impl NeighbourMonitor {
             let Some(state) = self.bridges.get(bridge) else {
                 continue;
             };
-            let read_path = |path| read_path(bridge, path);
+            let read_path = |path| read_path(bridge, path).filter(|_| !state.has_missed_packets);
             let traffic = IpTraffic::new(&read_path, &state.destinations, &state.gateway);
             let mut bridge_findings = inspection.diagnose(&traffic);
             // Keep a silent neighbour's finding until it answers again. Skip this if some of the

@@ -3,6 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use data_encoding::HEXLOWER;
 use neighsteer_datapath::events::Event;
 use neighsteer_ovn::{
     base::time::{Millis, Now},
@@ -15,8 +16,6 @@ use crate::agent::static_str::{self, StaticStr};
 
 /// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
-/// A VLAN tag follows the destination and source MACs.
-const VLAN_TAG_OFFSET: usize = 12;
 
 /// A frame reported by the eBPF program, the start or end of a redirect, or a repair, as
 /// printed by `neighsteer events --output json`.
@@ -60,6 +59,24 @@ pub(crate) struct LoggedEvent {
     pub(crate) repair: Option<Repair>,
 }
 
+impl LoggedEvent {
+    /// Describes a frame of the eBPF program, without a number or a bridge.
+    pub(crate) fn from_frame(event: &Event, interface: &Arc<str>, at_ms: i64) -> Self {
+        Self {
+            at_ms,
+            interface: Arc::clone(interface),
+            direction: event.direction.name(),
+            kind: event.verdict.kind.name(),
+            decision: event.verdict.decision.name(),
+            notes: event.verdict.notes.names().collect(),
+            length: event.length,
+            lost: event.lost,
+            frame: HEXLOWER.encode(&event.wire_bytes()),
+            ..Self::default()
+        }
+    }
+}
+
 /// The last [`MAX_EVENTS`] entries of `neighsteer events`.
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
@@ -77,18 +94,10 @@ impl EventLog {
         now: Now,
     ) {
         for event in events {
+            let at_ms = now.wall_ms_of(Millis(event.at_ns / 1_000_000));
             self.push(LoggedEvent {
-                at_ms: now.wall_ms_of(Millis(event.at_ns / 1_000_000)),
                 bridge: Arc::clone(bridge),
-                interface: Arc::clone(interface),
-                direction: event.direction.name(),
-                kind: event.verdict.kind.name(),
-                decision: event.verdict.decision.name(),
-                notes: event.verdict.notes.names().collect(),
-                length: event.length,
-                lost: event.lost,
-                frame: frame_as_hex(&event),
-                ..LoggedEvent::default()
+                ..LoggedEvent::from_frame(&event, interface, at_ms)
             });
         }
     }
@@ -132,21 +141,6 @@ impl EventLog {
         let first = self.entries.partition_point(|event| event.number <= number);
         self.entries.range(first..)
     }
-}
-
-/// Hex-encodes the frame as it appeared on the wire, restoring the VLAN tag that the kernel
-/// stripped.
-fn frame_as_hex(event: &Event) -> String {
-    let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(VLAN_TAG_OFFSET));
-    let tag = event
-        .outer_tag
-        .map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
-    addresses
-        .iter()
-        .chain(tag.iter().flatten())
-        .chain(rest)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
 }
 
 #[cfg(test)]

@@ -64,6 +64,7 @@ use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
     config::Config,
+    ebpf::visibility::Visibility,
     tasks::or_pending,
 };
 
@@ -138,6 +139,8 @@ pub(crate) struct NeighbourMonitor {
     pub(super) redirects: BTreeMap<String, redirect::Status>,
     /// The `(bridge, address)` pairs currently being healed.
     pub(super) addresses_being_healed: BTreeSet<(Arc<str>, IpAddr)>,
+    /// Whether the eBPF programs see the packets of each bridge's uplink, as of this update.
+    pub(super) visibility: BTreeMap<Arc<str>, Visibility>,
     held_findings: healing::HeldFindings,
     pub(super) incidents: Incidents,
     log: IncidentLog,
@@ -170,6 +173,7 @@ impl NeighbourMonitor {
             missed_routers: MissedRouters::new(),
             redirects: BTreeMap::new(),
             addresses_being_healed: BTreeSet::new(),
+            visibility: BTreeMap::new(),
             held_findings: healing::HeldFindings::default(),
             incidents: Incidents::default(),
             log: IncidentLog::default(),
@@ -232,7 +236,9 @@ impl NeighbourMonitor {
         bridge_mode: impl Fn(&str) -> AgentMode,
     ) {
         let groups = &topology.groups;
-        self.node_checks.needs.check_uplinks(topology, self.hook);
+        self.node_checks
+            .needs
+            .check_uplinks(topology, self.hook, &self.visibility);
         self.bridges
             .retain(|name, _| topology.group(name).is_some());
         self.rates.retain(|name, _| topology.group(name).is_some());

@@ -19,7 +19,10 @@ use neighsteer_ovn::{
 use tokio::task::JoinSet;
 
 use crate::agent::{
-    config::Connection, db::oneshot, ebpf::no_evidence::why_no_evidence, errors::format_error_chain,
+    config::Connection,
+    db::oneshot,
+    ebpf::{no_evidence::why_no_evidence, visibility::Visibility},
+    errors::format_error_chain,
 };
 
 /// Interval between meter reads. The configured rates almost never change.
@@ -99,12 +102,20 @@ impl SteeringNeeds {
     }
 
     /// Notes which uplinks give no evidence to an eBPF program at `hook`.
-    pub(super) fn check_uplinks(&mut self, topology: &Topology, hook: Option<Hook>) {
+    pub(super) fn check_uplinks(
+        &mut self,
+        topology: &Topology,
+        hook: Option<Hook>,
+        visibility: &BTreeMap<Arc<str>, Visibility>,
+    ) {
         self.no_evidence = topology
             .groups
             .iter()
             .filter_map(|group| {
-                let reason = why_no_evidence(topology, group, hook)?;
+                let is_hidden =
+                    matches!(visibility.get(&group.bridge), Some(Visibility::Hidden(_)));
+                let reason = why_no_evidence(topology, group, hook)
+                    .or(is_hidden.then_some(NoEvidence::OtherProgram))?;
                 Some((Arc::clone(&group.bridge), reason))
             })
             .collect();

@@ -4,6 +4,7 @@
 //! Work runs on a helper thread, one job at a time. A job is either an attach attempt or a survey,
 //! which checks what is still attached.
 
+mod order;
 mod path_maps;
 mod reporting;
 mod survey;
@@ -20,21 +21,23 @@ use std::{
 
 use neighsteer_common::{abi::Direction, backoff::Backoff, check::Validate, policy::Policy};
 use neighsteer_datapath::{
-    attach::{AttachOptions, Attached, attach_member},
+    attach::{AttachOptions, Attached, attach_member, attach_member_first},
     error::DatapathError,
-    hook::Hook,
+    hook::{Hook, Mode},
     mac_changes::MacChangeMaps,
 };
-use neighsteer_ovn::model::topology::Topology;
+use neighsteer_ovn::model::topology::{BridgeGroup, Topology};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
 };
 
-use self::survey::Survey;
+use self::{order::ProgramOrder, survey::Survey};
 pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
 use crate::agent::{
-    config::Config, ebpf::datapath_status::DatapathStatus, errors::format_error_chain,
+    config::Config,
+    ebpf::{datapath_status::DatapathStatus, visibility::Visibility},
+    errors::format_error_chain,
 };
 
 /// Backoff between failed attempts, since each attempt runs the kernel verifier.
@@ -69,6 +72,8 @@ pub(crate) enum Outcome {
     Attempted(AttachOptions, Result<Attached, DatapathError>),
     /// The result of checking in the kernel which programs are still attached.
     Surveyed(Survey),
+    /// The [`Visibility`] of an uplink has changed.
+    VisibilityChanged,
 }
 
 /// The last attempt to attach the eBPF program to an interface, with its result.
@@ -114,6 +119,9 @@ pub(crate) struct Attachments {
     lost: BTreeSet<String>,
     /// Interfaces found to have a shared tc block, until the driver takes them.
     pub(crate) shared_blocks: BTreeSet<String>,
+    order: ProgramOrder,
+    /// Interfaces on which the last survey has found another program ahead of ours.
+    behind: BTreeSet<String>,
     is_survey_due: bool,
     /// The running job. Limited to one because each attach attempt briefly needs about 10 MB for
     /// kernel BTF.
@@ -142,6 +150,8 @@ impl Attachments {
             renames: Vec::new(),
             lost: BTreeSet::new(),
             shared_blocks: BTreeSet::new(),
+            order: ProgramOrder::new(config.bpffs.clone()),
+            behind: BTreeSet::new(),
             is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]
@@ -286,14 +296,23 @@ impl Attachments {
             if self.renames.is_empty()
                 && let Some(interface) = self.waiting.pop_first()
             {
-                let Some(options) = self.options_if_due(&interface) else {
+                let is_behind = self.behind.remove(&interface);
+                let is_moved = self.order.take_move(&interface, is_behind);
+                let moved = self.wanted.get(&interface).filter(|_| is_moved).cloned();
+                let Some(options) = moved.or_else(|| self.options_if_due(&interface)) else {
                     continue;
+                };
+                let attach = if is_moved {
+                    tracing::info!(%interface, "attaching the eBPF program again, to run before other programs");
+                    attach_member_first
+                } else {
+                    attach_member
                 };
                 let bond = self.bond_members(&interface).to_vec();
                 self.attempted_bond.clone_from(&bond);
                 let is_offloaded = self.has_tc_offload;
                 self.tasks.spawn_blocking(move || {
-                    let result = attach_member(&options, &bond, is_offloaded);
+                    let result = attach(&options, &bond, is_offloaded);
                     Outcome::Attempted(options, result)
                 });
             } else if self.is_survey_due || !self.renames.is_empty() {
@@ -316,6 +335,7 @@ impl Attachments {
             attached: attached.map(|(name, _)| name.clone()).collect(),
             lost: self.lost.clone(),
             wanted: self.wanted.keys().cloned().collect(),
+            behind: BTreeSet::new(),
         };
         if survey.attached.is_empty() && survey.lost.is_empty() {
             // There is nothing to survey, so go straight to the attach attempts.
@@ -331,19 +351,25 @@ impl Attachments {
     pub(crate) async fn attach_first(&mut self) {
         self.check();
         let deadline = Instant::now() + FIRST_ATTEMPTS_TIMEOUT;
-        while let Ok(Some(outcome)) = timeout_at(deadline, self.next_outcome()).await {
+        while let Ok(Some(outcome)) = timeout_at(deadline, finished_job(&mut self.tasks)).await {
             self.on_job_finished(outcome);
         }
     }
 
-    /// Waits for the running job's result; `None` if no job is running. Cancel-safe.
-    pub(crate) async fn next_outcome(&mut self) -> Option<Outcome> {
-        loop {
-            match self.tasks.join_next().await? {
-                Ok(outcome) => return Some(outcome),
-                Err(error) => tracing::error!(%error, "an eBPF background job ended unexpectedly"),
-            }
+    /// Waits for the running job's result, or for a change of visibility. Cancel-safe.
+    pub(crate) async fn next_outcome(&mut self) -> Outcome {
+        tokio::select! {
+            Some(outcome) = finished_job(&mut self.tasks) => outcome,
+            () = self.order.changed() => Outcome::VisibilityChanged,
         }
+    }
+
+    /// Returns the worst visibility among the interfaces of a group's uplink.
+    pub(crate) fn visibility(&self, group: &BridgeGroup) -> Visibility {
+        let states = group
+            .counted_interfaces()
+            .map(|name| self.order.visibility(name));
+        states.max().unwrap_or_default()
     }
 
     /// Records the result of a job, and starts the next one.
@@ -352,7 +378,9 @@ impl Attachments {
             Outcome::Attempted(options, result) => self.record_attempt(options, result),
             Outcome::Surveyed(survey) => {
                 self.lost = survey.lost;
+                self.behind = survey.behind;
                 for (from, to) in survey.renames {
+                    self.order.rename(&from, &to);
                     if let Some(mut attempt) = self.attempts.remove(&from) {
                         to.clone_into(&mut attempt.options.interface);
                         self.attempts.insert(to, attempt);
@@ -364,7 +392,16 @@ impl Attachments {
                 });
                 self.waiting.extend(self.wanted.keys().cloned());
             }
+            Outcome::VisibilityChanged => self.waiting.extend(self.wanted.keys().cloned()),
         }
+        // Offloaded packets are in the interface's statistics, and reach no program.
+        self.order.retain(|name| {
+            let attempt = self.attempts.get(name);
+            let options = self.wanted.get(name);
+            attempt.is_some_and(|attempt| attempt.result.is_ok())
+                && options.is_some_and(|options| options.policy.is_some())
+                && !self.has_hardware_offload
+        });
         self.start_next();
     }
 
@@ -396,6 +433,9 @@ impl Attachments {
                 }
                 #[cfg(feature = "log")]
                 self.follow_log(&interface, attached.program_id);
+                if matches!(attached.mode, Mode::Tcx | Mode::Clsact) {
+                    self.order.watch(&attached);
+                }
                 attempt.result = Ok(attached);
                 attempt.maps = MacChangeMaps::for_interface(&interface, &self.bpffs);
                 // The other bond members share the first member's maps, so recheck them.
@@ -456,6 +496,7 @@ impl Attachments {
             validate: self.validate.name(),
             error: None,
             warnings: Vec::new(),
+            hidden: self.order.visibility(interface).into_reason(),
         };
         let attempted = self.attempts.iter().map(|(interface, attempt)| {
             let mut status = base_status(interface, attempt.options.direction);
@@ -479,5 +520,15 @@ impl Attachments {
                 ..base_status(interface, Direction::Ingress)
             });
         attempted.chain(absent).collect()
+    }
+}
+
+/// Waits for the running job's result; `None` if no job is running. Cancel-safe.
+async fn finished_job(tasks: &mut JoinSet<Outcome>) -> Option<Outcome> {
+    loop {
+        match tasks.join_next().await? {
+            Ok(outcome) => return Some(outcome),
+            Err(error) => tracing::error!(%error, "an eBPF background job ended unexpectedly"),
+        }
     }
 }

@@ -65,21 +65,22 @@ impl Attachments {
     }
 
     /// Returns the reason if the uplink's programs cannot see all IP traffic in both directions.
-    pub(crate) fn path_blind_spot(&self, group: &BridgeGroup) -> Option<&'static str> {
+    pub(crate) fn path_blind_spot(&self, group: &BridgeGroup) -> Option<String> {
         let attached = group
             .counted_interfaces()
             .filter_map(|name| self.attempts.get(&**name)?.result.as_ref().ok());
         let mut warnings = attached.flat_map(|attached| &attached.warnings);
         let lacks_egress_hook =
             |warning: &Warning| matches!(warning, Warning::LeavingNotCounted { .. });
-        if self.has_hardware_offload {
-            Some("with hardware offload, packets bypass the eBPF program")
+        let reason = if self.has_hardware_offload {
+            "with hardware offload, packets bypass the eBPF program"
         } else if self.hook == Some(Hook::Xdp) {
-            Some("--datapath xdp sees no outgoing packets")
+            "--datapath xdp sees no outgoing packets"
         } else if warnings.any(lacks_egress_hook) {
-            Some("the eBPF program is not attached to the uplink's egress hook")
+            "the eBPF program is not attached to the uplink's egress hook"
         } else {
-            None
-        }
+            return self.visibility(group).into_reason();
+        };
+        Some(reason.to_owned())
     }
 }

@@ -72,7 +72,8 @@ impl Attachments {
         let is_up_to_date = self.wanted.get(interface) == Some(&attach_attempt.options)
             && attach_attempt.bond == self.bond_members(interface);
         let is_uplink = attach_attempt.options.policy.is_some();
-        if sees_tags && is_up_to_date && is_uplink {
+        let is_hidden = self.order.visibility(interface).into_reason().is_some();
+        if sees_tags && is_up_to_date && is_uplink && !is_hidden {
             attach_attempt.maps
         } else {
             None

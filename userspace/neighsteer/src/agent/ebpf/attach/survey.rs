@@ -6,6 +6,8 @@ use std::{collections::BTreeSet, mem, path::PathBuf};
 use neighsteer_datapath::{
     detach::detach,
     error::DatapathError,
+    hook::Mode,
+    other_programs::foreign_ahead,
     read::{Attachment, State},
     renamed,
 };
@@ -24,6 +26,8 @@ pub(crate) struct Survey {
     pub(super) lost: BTreeSet<String>,
     /// The interfaces that should have a program.
     pub(super) wanted: BTreeSet<String>,
+    /// After the run, the interfaces on which another TCX program is known to run before ours.
+    pub(super) behind: BTreeSet<String>,
 }
 
 impl Survey {
@@ -32,7 +36,10 @@ impl Survey {
     pub(super) fn run(mut self) -> Self {
         self.apply_queued_renames();
         match self.list_pins_following_renames() {
-            Ok(pinned) => self.handle_lost_programs(&pinned),
+            Ok(pinned) => {
+                self.handle_lost_programs(&pinned);
+                self.find_programs_ahead(&pinned);
+            }
             Err(error) => tracing::warn!(%error, "cannot list the attached eBPF programs"),
         }
         self
@@ -114,6 +121,16 @@ impl Survey {
         }
     }
 
+    /// A program may hide only some packets, which the counts of packets do not show.
+    fn find_programs_ahead(&mut self, pinned: &[Attachment]) {
+        let is_behind = |pin: &&Attachment| {
+            pin.mode == Some(Mode::Tcx)
+                && !foreign_ahead(&pin.interface, &self.bpffs, Mode::Tcx).is_empty()
+        };
+        let interfaces = pinned.iter().filter(is_behind);
+        self.behind = interfaces.map(|pin| pin.interface.clone()).collect();
+    }
+
     fn rename(&mut self, from: &str, to: &str) {
         if !self.attached.remove(from) {
             return;
@@ -159,6 +176,7 @@ mod tests {
             attached: both.clone(),
             lost: BTreeSet::new(),
             wanted: both,
+            behind: BTreeSet::new(),
         };
         survey.run();
         ["a", "b"].map(|name| fs::read_to_string(pins(name).join("counters")).ok())

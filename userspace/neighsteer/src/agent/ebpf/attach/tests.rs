@@ -26,6 +26,8 @@ fn attachments(interface: &str) -> Attachments {
         waiting: BTreeSet::new(),
         renames: Vec::new(),
         lost: BTreeSet::new(),
+        order: ProgramOrder::new(PathBuf::new()),
+        behind: BTreeSet::new(),
         is_survey_due: false,
         tasks: JoinSet::new(),
         #[cfg(feature = "log")]
@@ -54,7 +56,7 @@ async fn failed_attach_is_retried_with_exponential_backoff() {
         tokio::time::advance(Duration::from_secs(1)).await;
         attachments.check();
         assert!(
-            attachments.next_outcome().await.is_some(),
+            finished_job(&mut attachments.tasks).await.is_some(),
             "not retried after {backoff_secs} s"
         );
     }
@@ -63,7 +65,7 @@ async fn failed_attach_is_retried_with_exponential_backoff() {
     attachments.on_job_finished(busy_error());
     attachments.set_interfaces([("nowhere0".into(), InterfacePeer::Host)].into_iter());
     attachments.check();
-    assert!(attachments.next_outcome().await.is_some());
+    assert!(finished_job(&mut attachments.tasks).await.is_some());
 }
 
 #[tokio::test]
@@ -72,7 +74,7 @@ async fn check_does_not_duplicate_running_attempt() {
     let options = attachments.wanted["nowhere0"].clone();
     attachments.check();
     attachments.check();
-    attachments.next_outcome().await.unwrap();
+    finished_job(&mut attachments.tasks).await.unwrap();
     let busy_error = Err(DatapathError::XdpBusy {
         interface: "nowhere0".to_owned(),
     });

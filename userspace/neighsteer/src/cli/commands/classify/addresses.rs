@@ -5,7 +5,9 @@ use std::{
     net::{IpAddr, Ipv6Addr},
 };
 
-use neighsteer_common::{classify::ParsedHeaders, frame::Bytes, ids::Mac, neighbour::MessageRole};
+use neighsteer_common::{
+    classify::ParsedHeaders, frame::Bytes, ids::Mac, neighbour::MessageRole, verdict::Kind,
+};
 use serde::Serialize;
 
 /// The addresses in an ARP or NDP message. A field is `None` for an ICMPv6 Redirect, for other
@@ -21,6 +23,9 @@ pub(crate) struct Addresses {
     target_ip: Option<IpAddr>,
     #[serde(skip)]
     role: Option<MessageRole>,
+    /// The address that an ARP probe asks for.
+    #[serde(skip)]
+    probed_ip: Option<IpAddr>,
 }
 
 impl Addresses {
@@ -33,6 +38,10 @@ impl Addresses {
             sender_mac: sender.map(|sender| Mac(sender.mac)),
             target_ip: message.target(&frame),
             role: sender.map(|sender| sender.role),
+            probed_ip: message
+                .target_field(&frame)
+                .filter(|_| message.kind() == Kind::ArpProbe)
+                .map(|ip| Ipv6Addr::from(ip).to_canonical()),
         }
     }
 
@@ -47,7 +56,7 @@ impl fmt::Display for Addresses {
         let Some((ip, mac)) = self.sender_ip.zip(self.sender_mac) else {
             return Ok(());
         };
-        match self.target_ip {
+        match self.target_ip.or(self.probed_ip) {
             Some(target) => write!(f, "who-has {target} tell {ip} ({mac})"),
             None if self.role == Some(MessageRole::Request) => write!(f, "from {ip} ({mac})"),
             None if self.role == Some(MessageRole::Announcement) => {
