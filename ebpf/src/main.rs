@@ -69,9 +69,7 @@ fn tc_bulk(context: TcContext, flow: Flow) -> i32 {
 #[inline(never)]
 fn tc_first_of_tick(context: TcContext, flow: Flow) -> i32 {
     flow.remember();
-    let source_mac = LinearData::new(&context).load(SOURCE_MAC_OFFSET);
-    let has_own_source = is_bridge_mac(source_mac.map_or(0, mac_number));
-    account::count_slow_packet(false, context.is_outgoing(), has_own_source);
+    let source_mac = count_data_packet(&context);
     if source_mac.is_some_and(attempts::is_sampled) {
         tc_note_attempt(copy(&context));
     }
@@ -93,6 +91,15 @@ fn tc_other(context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
+/// Counts a data packet on the slow path, and returns its source MAC.
+#[inline(always)]
+fn count_data_packet(context: &TcContext) -> Option<[u8; 6]> {
+    let source_mac = LinearData::new(context).load(SOURCE_MAC_OFFSET);
+    let has_own_source = is_bridge_mac(source_mac.map_or(0, mac_number));
+    account::count_slow_packet(false, context.is_outgoing(), has_own_source);
+    source_mac
+}
+
 /// Passing a context by reference would put it on the stack.
 #[inline(always)]
 fn copy(context: &TcContext) -> TcContext {
@@ -102,7 +109,7 @@ fn copy(context: &TcContext) -> TcContext {
 /// Tracks a packet that is neither bulk traffic, ARP nor NDP.
 #[inline(never)]
 fn tc_note_other(context: TcContext) {
-    tc_count_other(copy(&context));
+    count_data_packet(&context);
     let is_attempt = tc_note_attempt(copy(&context));
     let role = if data::is_refusal(&Packet(&context)) {
         PacketRole::Refusal
@@ -112,12 +119,6 @@ fn tc_note_other(context: TcContext) {
         PacketRole::Data
     };
     tc_note_path_and_peer(context, role.hide_from_verifier());
-}
-
-#[inline(never)]
-fn tc_count_other(context: TcContext) {
-    let has_own_source = is_bridge_mac(source_mac(&context));
-    account::count_slow_packet(false, context.is_outgoing(), has_own_source);
 }
 
 /// Returns whether [`attempts`] has recorded the packet as an attempt or an answer.
