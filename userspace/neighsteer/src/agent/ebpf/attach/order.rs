@@ -53,6 +53,34 @@ impl Uplink {
         });
         states.max().cloned().unwrap_or_default()
     }
+
+    /// Explains unseen packets at `hook`, or returns `None` if no tc program is their cause.
+    fn why_hidden(
+        &self,
+        interface: &str,
+        bpffs: &Path,
+        hook: Direction,
+        has_moved_in_vain: bool,
+    ) -> Option<String> {
+        // What an XDP program drops would not have come to the node anyway.
+        let is_xdp_cause =
+            || has_moved_in_vain && hook == Direction::Ingress && self.counters.has_xdp_program();
+        let cause = match other_programs::ahead(interface, bpffs, self.mode, hook) {
+            Some(programs) if programs.is_empty() => return None,
+            Some(programs) => {
+                let names: Vec<_> = programs.iter().map(ToString::to_string).collect();
+                format!("it runs after {}", names.join(", "))
+            }
+            None if is_xdp_cause() => return None,
+            None => format!(
+                "with bpftool 7.3 or later, `bpftool net show dev {interface}` lists the programs \
+                 there"
+            ),
+        };
+        Some(format!(
+            "packets at the {hook} of {interface} do not reach the eBPF program: {cause}"
+        ))
+    }
 }
 
 #[derive(Debug)]
@@ -202,27 +230,13 @@ fn read(mut uplinks: Uplinks, bpffs: &Path) -> Uplinks {
         let Ok(counts) = uplink.counters.read() else {
             continue;
         };
-        for ((hook, tracker), counts) in uplink.trackers.iter_mut().zip(counts) {
+        let mut trackers = mem::take(&mut uplink.trackers);
+        for ((hook, tracker), counts) in trackers.iter_mut().zip(counts) {
             tracker.update(counts, |has_moved_in_vain| {
-                let cause = match other_programs::ahead(interface, bpffs, uplink.mode, *hook) {
-                    Some(programs) if programs.is_empty() => return None,
-                    Some(programs) => format!(
-                        "it runs after {}",
-                        programs
-                            .iter()
-                            .map(ToString::to_string)
-                            .collect::<Vec<_>>()
-                            .join(", ")
-                    ),
-                    // What an XDP program drops would not have come to the node anyway.
-                    None if has_moved_in_vain && *hook == Direction::Ingress && uplink.counters.has_xdp_program() => return None,
-                    None => format!("with bpftool 7.3 or later, `bpftool net show dev {interface}` lists the programs there"),
-                };
-                Some(format!(
-                    "packets at the {hook} of {interface} do not reach the eBPF program: {cause}"
-                ))
+                uplink.why_hidden(interface, bpffs, *hook, has_moved_in_vain)
             });
         }
+        uplink.trackers = trackers;
     }
     uplinks
 }
