@@ -265,3 +265,47 @@ fn imposter_node_cannot_displace_existing_rows() {
     nodes.wait_for_static_rows();
     nodes.assert_masquerade_rows_unchanged();
 }
+
+#[test]
+fn flaws_of_other_nodes_objects_do_not_fail_the_gate() {
+    let nodes = start();
+    let mut broken = nodes.peers[0].manifest();
+    broken["metadata"]["annotations"]["k8s.ovn.org/l3-gateway-config"] = "{\"default\":".into();
+    let windows = serde_json::json!({
+        "apiVersion": "v1", "kind": "Node", "metadata": {"name": "windows"},
+        "status": {"addresses": [{"type": "InternalIP", "address": "172.18.0.77"}]},
+    });
+    for (name, object) in [(&*nodes.peers[0].name(), &broken), ("windows", &windows)] {
+        nodes.manifests.write_object(name, object).unwrap();
+    }
+    for (bindings, is_shown) in [
+        ("--node-bindings=static", true),
+        ("--node-bindings=asked", false),
+    ] {
+        let directory = nodes.manifests.directory().to_str().unwrap();
+        let mut agent = nodes
+            .rig
+            .agent(&["--steer", "--nodes", directory, bindings]);
+        nodes
+            .rig
+            .wait_until_status("the broken object to be read", |status| {
+                status["nodes"]["warnings"][0].is_string()
+            });
+        let output = nodes
+            .rig
+            .query(&["status", "--wait", "30"])
+            .output()
+            .unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(
+            output.status.success() && !text.contains("windows"),
+            "{text}"
+        );
+        assert_eq!(
+            text.contains("l3-gateway-config cannot be read"),
+            is_shown,
+            "{text}"
+        );
+        assert!(agent.terminate(EXIT_TIMEOUT).unwrap().success());
+    }
+}

@@ -217,13 +217,6 @@ fn node_problems(nodes: &NodeBindingsStatus, advice: &BTreeMap<String, String>) 
         } else if !source.nodes.current {
             add("the nodes cannot be read, so the agent is using the last known list");
         }
-        let bad_objects = source.nodes.bad_objects + source.uplink_states.bad_objects;
-        if bad_objects > 0 {
-            add(&format!(
-                "the agent has ignored {} without a readable name",
-                count(bad_objects, "object")
-            ));
-        }
     }
 
     let awaiting_retry = nodes.static_rows.rows_in_backoff;
@@ -254,7 +247,8 @@ fn node_problems(nodes: &NodeBindingsStatus, advice: &BTreeMap<String, String>) 
         )));
     }
 
-    for warning in &nodes.warnings {
+    let is_own = |warning: &&String| !nodes.object_warnings.contains(*warning);
+    for warning in nodes.warnings.iter().filter(is_own) {
         problems.push(match advice.get(warning) {
             Some(advice) => Problem::new(warning).with_advice(advice),
             None => Problem::new(warning),

@@ -4,8 +4,12 @@ use neighsteer_contract::{
     health::{Kind, SettingsState, TO_DO, cannot_listen, reload_refused},
     need::{Answer, Need, Step},
     status::shared_lookup_warning,
+    words::count,
 };
-use neighsteer_ovn::{mirroring::shared_lookup::State, resolving::scans::RATE};
+use neighsteer_ovn::{
+    mirroring::{shared_lookup::State, statics::Strategy},
+    resolving::scans::RATE,
+};
 
 use super::agent_status::AgentStatus;
 use crate::agent::{api::finding::Finding, healing};
@@ -84,6 +88,22 @@ pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {
                 "check ovn-controller; if this persists, set --no-shared-lookup or --mirror all",
             );
             findings.push(finding.for_check(format!("shared lookup on {bridge}")));
+        }
+    }
+    // Without static bindings, a flawed Node object changes nothing that the agent writes.
+    if let Some(nodes) = &status.nodes
+        && nodes.strategy == Some(Strategy::Static)
+    {
+        let correct = |text| warning(text).with_advice("correct the object that it names");
+        findings.extend(nodes.object_warnings.iter().map(correct));
+        let bad_objects = nodes.source.as_ref().map_or(0, |source| {
+            source.nodes.bad_objects + source.uplink_states.bad_objects
+        });
+        if bad_objects > 0 {
+            let objects = count(bad_objects, "object");
+            findings.push(warning(format!(
+                "the agent has ignored {objects} without a readable name"
+            )));
         }
     }
     findings.extend(status.startup_faults.iter().map(warning));

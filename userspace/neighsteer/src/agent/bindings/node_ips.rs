@@ -120,6 +120,9 @@ pub(crate) struct NodeBindingsStatus {
     /// Problems with Node and `UplinkState` objects, plus the first few foreign rows that conflict
     /// with ours.
     pub(crate) warnings: Vec<String>,
+    /// Those of `warnings` that are flaws of an object, and no fault of this agent.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) object_warnings: BTreeSet<String>,
     /// Whether `--keep-rows` is preserving our static bindings even though steering is disabled.
     pub(crate) keep_rows: bool,
     /// Whether rows from a previous run are being deleted because no node source is configured.
@@ -516,6 +519,11 @@ impl NodeBindings {
             keep_rows: self.config.keep_rows,
             // Without a node source, the rows from previous runs are deleted.
             withdraws: self.feed.is_none() && self.has_inherited_rows,
+            object_warnings: warnings
+                .clone()
+                .filter(|it| !it.is_about_own_identity())
+                .map(ToString::to_string)
+                .collect(),
             warnings: warnings.map(ToString::to_string).chain(conflicts).collect(),
             lock: self.rows.lock_state(),
             static_rows: self.rows.status(),

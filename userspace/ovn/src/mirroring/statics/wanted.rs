@@ -282,6 +282,8 @@ struct Claimant<'a> {
     ips: Vec<IpAddr>,
     mac: Result<Mac, &'a Problem>,
     problems: &'a [Problem],
+    /// Whether the Node object shows that OVN does not manage the node.
+    lacks_chassis: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -296,6 +298,7 @@ impl<'a> Planner<'a> {
                 ips: node.internal_ips.iter().copied().collect(),
                 mac: node.gateway.as_ref().map(|gateway| gateway.mac),
                 problems: &node.problems,
+                lacks_chassis: node.chassis.is_none(),
             })
             .collect()
     }
@@ -332,6 +335,7 @@ impl<'a> Planner<'a> {
                     .collect(),
                 mac: state.mac.as_ref().copied(),
                 problems: &state.problems,
+                lacks_chassis: false,
             });
         Ok(claimants.collect())
     }
@@ -360,6 +364,8 @@ impl<'a> Planner<'a> {
                     local_claimants.push(claimant);
                     continue;
                 }
+                // A Windows node, or one on which ovnkube-node has not started yet.
+                Err(Problem::Missing(_)) if claimant.lacks_chassis => {}
                 // The node's MAC is unknown, so its existing rows are kept.
                 Err(problem) => {
                     let unknown_mac = Warning::NodeUntold {

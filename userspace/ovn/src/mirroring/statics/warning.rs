@@ -99,6 +99,16 @@ pub enum Warning {
 }
 
 impl Warning {
+    /// Whether the agent cannot tell which objects describe its own node. Any other warning is a flaw
+    /// of an object, which every agent of the cluster finds.
+    #[must_use]
+    pub const fn is_about_own_identity(&self) -> bool {
+        matches!(
+            self,
+            Self::SameChassis { .. } | Self::OwnNodeUnknown | Self::UplinkUnknown { .. }
+        )
+    }
+
     /// Returns a short identifier for use in logs.
     #[must_use]
     pub const fn kind(&self) -> &'static str {

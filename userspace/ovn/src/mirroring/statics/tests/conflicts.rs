@@ -226,8 +226,11 @@ fn single_stack_group_binds_only_its_ip_family() {
 fn node_without_mac_warns_but_does_not_block_others() {
     let missing = Problem::Missing("k8s.ovn.org/l3-gateway-config");
     let unusable = Problem::UnusableMac(Mac::BROADCAST);
+    let mut managed = node(&["172.18.0.4"], Err(missing.clone()));
+    managed.chassis = Some("chassis-2".into());
     let (bindings, warnings) = plan(&inventory([
-        ("node-2", node(&["172.18.0.4"], Err(missing.clone()))),
+        ("node-2", managed),
+        ("windows", node(&[], Err(missing.clone()))),
         ("node-3", node(&["172.18.0.5"], Err(unusable.clone()))),
         ("node-4", node(&["172.18.0.6"], Ok(MAC_A))),
     ]));
