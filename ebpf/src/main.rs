@@ -69,7 +69,9 @@ fn tc_bulk(context: TcContext, flow: Flow) -> i32 {
 #[inline(never)]
 fn tc_first_of_tick(context: TcContext, flow: Flow) -> i32 {
     flow.remember();
-    let source_mac = count_data_packet(&context);
+    count_data_packet(&context);
+    // If this load is shared with the count, Linux 5.10 loses the bounds of the index made from it.
+    let source_mac = LinearData::new(&context).load(SOURCE_MAC_OFFSET);
     if source_mac.is_some_and(attempts::is_sampled) {
         tc_note_attempt(copy(&context));
     }
@@ -91,13 +93,12 @@ fn tc_other(context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// Counts a data packet on the slow path, and returns its source MAC.
+/// Counts a data packet on the slow path.
 #[inline(always)]
-fn count_data_packet(context: &TcContext) -> Option<[u8; 6]> {
+fn count_data_packet(context: &TcContext) {
     let source_mac = LinearData::new(context).load(SOURCE_MAC_OFFSET);
     let has_own_source = is_bridge_mac(source_mac.map_or(0, mac_number));
     account::count_slow_packet(false, context.is_outgoing(), has_own_source);
-    source_mac
 }
 
 /// Passing a context by reference would put it on the stack.
