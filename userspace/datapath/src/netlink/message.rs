@@ -13,6 +13,10 @@ const HEADER_LEN: usize = 16;
 const ATTRIBUTE_HEADER_LEN: usize = 4;
 /// Offset of `nlmsg_type`.
 const MESSAGE_TYPE_OFFSET: usize = 4;
+/// Offset of `nlmsg_flags`.
+const FLAGS_OFFSET: usize = 6;
+/// `NLM_F_DUMP_INTR`: the objects changed during the dump, which may therefore lack some.
+const DUMP_INTERRUPTED: u16 = 0x10;
 /// Offset of `nla_type`.
 const ATTRIBUTE_TYPE_OFFSET: usize = 2;
 /// `NLMSG_NOOP`.
@@ -96,11 +100,18 @@ fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
 pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> io::Result<bool> {
     while !datagram.is_empty() {
         let (kind, body, rest) = split_message(datagram).ok_or_else(malformed)?;
+        let flags = datagram.get(FLAGS_OFFSET..).and_then(read_u16);
+        if flags.is_some_and(|flags| flags & DUMP_INTERRUPTED != 0) {
+            return Err(io::Error::new(
+                io::ErrorKind::Interrupted,
+                "the kernel's list changed while it was read",
+            ));
+        }
         datagram = rest;
         match kind {
             NOOP => {}
-            DONE => return Ok(true),
-            ERROR => match read_u32(body).ok_or_else(malformed)?.cast_signed() {
+            DONE if body.is_empty() => return Ok(true),
+            DONE | ERROR => match read_u32(body).ok_or_else(malformed)?.cast_signed() {
                 0 => return Ok(true),
                 negative_errno => {
                     return Err(io::Error::from_raw_os_error(
@@ -206,8 +217,18 @@ mod tests {
             assert!(is_complete.unwrap());
             assert_eq!(parsed_bodies, bodies);
         }
-        let (result, _) = parse(&message(ERROR, &(-2i32).to_ne_bytes()));
-        assert_eq!(result.unwrap_err().raw_os_error(), Some(2));
+        for kind in [ERROR, DONE] {
+            let (result, _) = parse(&message(kind, &(-2i32).to_ne_bytes()));
+            assert_eq!(result.unwrap_err().raw_os_error(), Some(2));
+        }
+    }
+
+    #[test]
+    fn interrupted_dump_is_not_taken_for_complete() {
+        let mut done = Request::new(DONE).header(&[&[0; 4]]);
+        done.flags |= DUMP_INTERRUPTED;
+        let (result, _) = parse(&done.bytes());
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::Interrupted);
     }
 
     #[test]

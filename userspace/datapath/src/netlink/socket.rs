@@ -14,9 +14,21 @@ use super::message::{self, Request};
 
 /// Receive buffer size. This exceeds the kernel's largest dump datagram (32 KiB).
 const RECEIVE_BUFFER_BYTES: usize = 65536;
+/// How often to try a dump that a change interrupts, such as a new pod's interface.
+const MAX_DUMPS: usize = 10;
 
 /// Sends one request, and returns the bodies of the reply's messages without their netlink headers.
 pub(super) fn query(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
+    for _ in 1..MAX_DUMPS {
+        match query_once(protocol, request) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+    query_once(protocol, request)
+}
+
+fn query_once(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
     let socket = open(protocol, SockFlag::empty())?;
     send(socket.as_raw_fd(), &request.bytes(), MsgFlags::empty())?;
     let mut bodies = Vec::new();
