@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, process::Stdio};
 
-use neighsteer_datapath::netlink::LinkWatch;
+use neighsteer_datapath::netlink::{LinkWatch, watch_neighbours};
 use neighsteer_tests::vm;
 use tokio::time::timeout;
 
@@ -107,5 +107,40 @@ fn index_survives_rename_but_not_recreation() {
         // Once the new peer is listed, the watch has also processed the deletion.
         wait_for_index("new").await;
         assert_ne!(wait_for_index("second").await, original_index);
+    });
+}
+
+#[test]
+fn neighbour_keeps_its_age_when_notifications_for_another_interface_overflow() {
+    let Some(_namespaces) = VethPair::new() else {
+        return;
+    };
+    let entry = |ip: &str, interface| {
+        format!("neigh add {ip} lladdr 02:00:00:00:00:01 dev {interface} nud stale\n")
+    };
+    run_ip_batch("link add near type veth peer name far\nlink set near up\nlink set far up\n");
+    run_ip_batch(&entry("10.9.0.1", "near"));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let (sender, mut entries) = tokio::sync::watch::channel(Default::default());
+        tokio::spawn(watch_neighbours("near".into(), sender));
+        let mut oldest_of = async |count| {
+            let entries = timeout(
+                vm::scaled(TIMEOUT),
+                entries.wait_for(|it| it.len() == count),
+            )
+            .await;
+            entries.unwrap().unwrap().values().next().unwrap().since
+        };
+        let since = oldest_of(1).await;
+
+        let others = (0..1_000).map(|n| entry(&format!("10.8.{}.{}", n / 250, n % 250), "far"));
+        let commands: String = others.collect();
+        // The limit on entries is for all namespaces, and permanent ones do not count against it.
+        run_ip_batch(&(commands.replace("stale", "permanent") + &entry("10.9.0.2", "near")));
+        assert_eq!(oldest_of(2).await, since);
     });
 }

@@ -8,6 +8,7 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use nix::{
+    errno::Errno,
     net::if_::if_nametoindex,
     sys::socket::{NetlinkAddr, SockFlag, SockProtocol, bind},
 };
@@ -45,18 +46,32 @@ pub struct WatchedNeighbour {
     pub since: Instant,
 }
 
+impl WatchedNeighbour {
+    /// Returns the entry that follows `old`.
+    fn after(old: Option<&Self>, mac: Mac) -> Self {
+        let unchanged = old.filter(|old| old.mac == mac);
+        let since = unchanged.map_or_else(Instant::now, |old| old.since);
+        Self { mac, since }
+    }
+}
+
 /// Keeps the entries that the kernel has learnt on `interface` in `entries`, until all receivers are
 /// dropped. The copy is empty while the entries cannot be read.
 pub async fn watch_neighbours(interface: Arc<str>, entries: watch::Sender<Entries>) {
     let mut pause = BATCH_PAUSE;
+    let mut before_overflow = Entries::new();
     loop {
         let started_at = Instant::now();
         let Err(error) = tokio::select! {
-            result = follow(&interface, &entries) => result,
+            result = follow(&interface, &entries, &before_overflow) => result,
             () = entries.closed() => return,
         };
         tracing::debug!(%interface, %error, "cannot follow the host's neighbour entries; trying again");
-        entries.send_replace(Entries::new());
+        before_overflow = entries.send_replace(Entries::new());
+        // Notifications for any interface can overflow the socket, and say nothing about this one.
+        if error.raw_os_error() != Some(Errno::ENOBUFS as i32) {
+            before_overflow.clear();
+        }
         pause = if started_at.elapsed() > MAX_RETRY_PAUSE {
             BATCH_PAUSE
         } else {
@@ -67,18 +82,26 @@ pub async fn watch_neighbours(interface: Arc<str>, entries: watch::Sender<Entrie
 }
 
 /// Subscribes before it lists the entries, so that no change is missed.
-async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::Result<Infallible> {
+async fn follow(
+    interface: &Arc<str>,
+    entries: &watch::Sender<Entries>,
+    previous: &Entries,
+) -> io::Result<Infallible> {
     let index = if_nametoindex(&**interface)?;
     let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
     bind(socket.as_raw_fd(), &NetlinkAddr::new(0, NEIGHBOUR_GROUP))?;
     let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
     let name = Arc::clone(interface);
     let listed = spawn_blocking(move || neighbours_in_states(&name, LEARNT)).await??;
-    let since = Instant::now();
     entries.send_replace(
         listed
             .into_iter()
-            .map(|(address, mac)| (address, WatchedNeighbour { mac, since }))
+            .map(|(address, mac)| {
+                (
+                    address,
+                    WatchedNeighbour::after(previous.get(&address), mac),
+                )
+            })
             .collect(),
     );
 
@@ -99,9 +122,7 @@ async fn follow(interface: &Arc<str>, entries: &watch::Sender<Entries>) -> io::R
                 entries.send_modify(|entries| {
                     let old = entries.remove(&address);
                     if let Some(mac) = mac.filter(|_| kind == NEW_NEIGHBOUR) {
-                        let unchanged = old.filter(|old| old.mac == mac);
-                        let since = unchanged.map_or_else(Instant::now, |old| old.since);
-                        entries.insert(address, WatchedNeighbour { mac, since });
+                        entries.insert(address, WatchedNeighbour::after(old.as_ref(), mac));
                     }
                 });
             }
