@@ -166,8 +166,7 @@ async fn long_list_is_paginated() {
     })
     .await;
 
-    // The initial list is served from the server's cache in a single response.
-    assert_eq!(count_requests(&server, NODES, "resourceVersion=0", 200), 1);
+    assert_eq!(count_requests(&server, NODES, "limit=100", 200), 3);
     wait_for_node_watch(&server).await;
     server.remove_without_event(NODES, "n249");
     server.compact();
@@ -175,8 +174,8 @@ async fn long_list_is_paginated() {
         inventory.nodes.len() == 249
     })
     .await;
-    assert_eq!(count_requests(&server, NODES, "limit=100", 200), 3);
-    assert_eq!(count_requests(&server, NODES, "continue=", 200), 2);
+    assert_eq!(count_requests(&server, NODES, "limit=100", 200), 6);
+    assert_eq!(count_requests(&server, NODES, "continue=", 200), 4);
     let inventory = feed.inventory().unwrap();
     assert_eq!(addresses(&inventory)["n248"], "10.0.1.49");
     assert_only_lists_and_watches(&server);

@@ -174,7 +174,8 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     assert_eq!(feed.inventory().unwrap().nodes.len(), NODE_COUNT);
 
     let status = feed.status();
-    assert_eq!(status.nodes.lists, 1, "{status:?}");
+    // One list, in pages of 100.
+    assert_eq!(status.nodes.lists, 5, "{status:?}");
     assert_eq!(status.nodes.failures, 0, "{status:?}");
 
     // Closing stdin stops the server.

@@ -44,8 +44,6 @@ pub(super) struct Watcher<'a, T> {
     client: Option<ApiClient>,
     /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
     resource_version: Option<String>,
-    /// Whether a list has succeeded. Later lists bypass the server's cache, which may be stale.
-    was_listed: bool,
     /// Consecutive responses that had no objects of this kind, or denied access to it.
     consecutive_absences: u32,
     /// Consecutive failed requests.
@@ -115,7 +113,6 @@ impl<'a, T: Object> Watcher<'a, T> {
             publisher,
             client: None,
             resource_version: None,
-            was_listed: false,
             consecutive_absences: 0,
             consecutive_failures: 0,
             outage: None,
@@ -171,21 +168,14 @@ impl<'a, T: Object> Watcher<'a, T> {
     }
 
     async fn list(&mut self, client: &ApiClient) -> Result<(), RequestError> {
-        // Let the server answer the first list from its cache, which is cheaper. Later lists must
-        // be at least as recent as what we already have.
-        let mut params = if self.was_listed {
-            ListParams::default().limit(self.timeouts.page_size)
-        } else {
-            // Resource version "0" means that any version will do.
-            ListParams::default().at("0")
-        };
+        // No resource version: a server that answers from its cache ignores the page size.
+        let mut params = ListParams::default().limit(self.timeouts.page_size);
         let mut objects = BTreeMap::new();
         let version = loop {
             self.publisher
                 .update_status(T::KIND, |status| status.lists += 1);
             let bytes = client.list(collection_path(T::KIND), &params).await?;
-            // A single page can hold 5,000 nodes and take seconds to parse, so avoid blocking other
-            // tasks.
+            // A page of large Nodes is slow to parse, so avoid blocking other tasks.
             let page = spawn_blocking(move || List::split(&bytes)).await;
             let (metadata, items) = page.map_err(RequestError::invalid_response)??;
             let version = metadata
@@ -204,8 +194,6 @@ impl<'a, T: Object> Watcher<'a, T> {
             if params.continue_token.is_none() {
                 break version;
             }
-            // The API forbids a resource version together with a continue token.
-            params.resource_version = None;
         };
 
         // If all objects suddenly vanish, wait for further lists to confirm it.
@@ -220,7 +208,6 @@ impl<'a, T: Object> Watcher<'a, T> {
         }
         self.publisher.replace::<T>(objects)?;
         self.consecutive_absences = 0;
-        self.was_listed = true;
         self.resource_version = Some(version);
         self.publisher.mark_current(T::KIND, None);
         Ok(())
