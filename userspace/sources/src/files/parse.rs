@@ -6,6 +6,8 @@ use serde_json::Value;
 
 use crate::error::with_causes;
 
+const HOW_TO_SAVE: &str = "; save Nodes with `kubectl get nodes -o yaml`, and not with `describe`";
+
 /// Parses a sequence of JSON or YAML documents.
 ///
 /// # Errors
@@ -25,8 +27,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
         // writing.
         0 if manifest == Manifest::default() => Err("it contains no objects".to_owned()),
         0 => Ok(manifest),
-        1 => Err("1 of its documents lacks apiVersion or kind".to_owned()),
-        count => Err(format!("{count} of its documents lack apiVersion or kind")),
+        1 => Err(format!(
+            "1 of its documents lacks apiVersion or kind{HOW_TO_SAVE}"
+        )),
+        count => Err(format!(
+            "{count} of its documents lack apiVersion or kind{HOW_TO_SAVE}"
+        )),
     }
 }
 
@@ -42,7 +48,7 @@ fn parse_yaml(text: &str) -> Result<Manifest, String> {
     let documents = serde_saphyr::from_slice_multiple_with_options(text.as_bytes(), yaml_options());
     let documents: Vec<Value> = documents.map_err(|error| {
         let error = with_causes(&error).replace('\n', " ");
-        format!("it is not valid YAML: {error}")
+        format!("it is not valid YAML: {error}{HOW_TO_SAVE}")
     })?;
     let mut manifest = Manifest::default();
     for document in &documents {
@@ -166,7 +172,10 @@ mod tests {
             "[7]",
         ] {
             let error = parse(text.as_bytes()).unwrap_err();
-            assert_eq!(error, "1 of its documents lacks apiVersion or kind");
+            assert_eq!(
+                error,
+                format!("1 of its documents lacks apiVersion or kind{HOW_TO_SAVE}")
+            );
         }
         assert_eq!(parse(b"a: \0").unwrap_err(), text::NotText.to_string());
     }
@@ -187,5 +196,14 @@ mod tests {
             names(&format!("apiVersion: v1\nkind: List\nitems:\n{nodes}")).len(),
             500
         );
+    }
+
+    #[test]
+    fn output_of_describe_is_refused_with_the_right_command() {
+        let labels = "Labels:  kubernetes.io/arch=amd64\n         k8s.ovn.org/zone-name: a\n";
+        for text in ["Name:  a\nRoles:  worker\n", &format!("Name:  a\n{labels}")] {
+            let error = parse(text.as_bytes()).unwrap_err();
+            assert!(error.contains("-o yaml"), "{error}");
+        }
     }
 }
