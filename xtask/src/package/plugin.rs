@@ -82,10 +82,13 @@ impl Platform {
         let Self { os, arch } = self;
         let archive = self.archive_name();
         let [program, _] = self.programs();
+        // The release workflow publishes to the repository in which it runs.
+        let repository = std::env::var("GITHUB_REPOSITORY");
+        let repository = repository.as_deref().unwrap_or("neighsteer/neighsteer");
         format!(
             "    - selector:
         matchLabels: {{ os: {os}, arch: {arch} }}
-      uri: https://github.com/neighsteer/neighsteer/releases/download/v{VERSION}/{archive}
+      uri: https://github.com/{repository}/releases/download/v{VERSION}/{archive}
       sha256: \"{sha256}\"
       bin: {program}
 "
