@@ -67,7 +67,9 @@ pub enum FrameKind {
 pub enum Learning {
     /// The frame creates the binding, or updates an existing one.
     Creates,
-    /// The frame can only update an existing binding.
+    /// The frame updates an existing binding, and cannot be relied on to create one. Only OVN
+    /// 25.09.5, 26.03.3 and later create one from an NS for the router's address, unless its sender
+    /// is link-local or outside the subnet.
     Updates,
 }
 
