@@ -54,3 +54,18 @@ fn excess_interface_blocks_are_rejected_in_bounded_memory() {
         "{peak_bytes} bytes"
     );
 }
+
+#[test]
+fn empty_file_is_an_error() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let output = Command::new(binary().unwrap())
+        .arg("classify")
+        .arg(file.path())
+        .output()
+        .unwrap();
+    assert!(!output.status.success());
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("no frame was read"),
+        "{output:?}"
+    );
+}

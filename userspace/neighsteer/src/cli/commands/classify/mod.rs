@@ -92,6 +92,10 @@ pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Resul
     let input = read::open(args.file.as_deref())?;
     let summary = print_all(args.policy.policy().as_ref(), input, output)
         .map_err(|error| read::name_file(error, args.file.as_deref()))?;
+    anyhow::ensure!(
+        summary.frames > 0,
+        "no frame was read: the input has no hex dump and no captured frame"
+    );
     if let Some(error) = &summary.error {
         print_to_stderr(&format!("error: {error}"));
     }
