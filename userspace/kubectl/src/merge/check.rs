@@ -262,6 +262,7 @@ impl Report for CheckReport {
             }
         }
         let mut lines = table(&header, header.len(), rows.into_iter());
+        lines.push(verdicts::LEGEND.to_owned());
 
         let count_nodes = |limit| {
             self.nodes

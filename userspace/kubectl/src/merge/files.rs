@@ -509,6 +509,7 @@ impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let visible_columns = COLUMNS.len();
         let mut lines = table(&COLUMNS, visible_columns, self.rows().into_iter());
+        lines.push(verdicts::LEGEND.to_owned());
         let count_nodes = |answer| {
             self.nodes
                 .values()

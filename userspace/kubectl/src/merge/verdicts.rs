@@ -1,9 +1,7 @@
 //! Formats verdicts for both `check` and `check --from`. Per-node numbers go in the table so that
 //! the messages can be shared between nodes.
 //!
-//! A verdict says whether a bridge needs steering. In the table, `STEP` is the recommended action,
-//! `AT-ONCE` is how many addresses can move at the same time before OVN's meter drops
-//! announcements, and `ROOM` is how many more networks fit.
+//! A verdict says whether a bridge needs steering.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +26,11 @@ pub(super) const COLUMNS: [&str; 9] = [
     "ERRORS",
     "WARNINGS",
 ];
+
+/// Explains the columns whose names do not, below the table.
+pub(super) const LEGEND: &str = "\
+    AT-ONCE: how many addresses can move together before routers miss a MAC; \
+    ROOM: how many more networks fit without steering";
 
 /// Formats a subject and its verb, such as `2 of 3 nodes need`.
 pub(super) fn share(nodes: usize, total: usize, [singular, plural]: [&str; 2]) -> String {
