@@ -203,6 +203,12 @@ impl Meter {
     }
 }
 
+/// Estimates how many of a bridge's routers a fan-out does not reach within the resubmit limit.
+#[must_use]
+pub const fn routers_beyond_limit(routers: usize) -> usize {
+    routers.saturating_sub(MAX_RESUBMITS / RESUBMITS_PER_ROUTER)
+}
+
 impl Cost {
     /// Creates a cost from a resubmit count and the number of routers that can still be added.
     #[must_use]

@@ -37,7 +37,11 @@ fn describe(response: &Pause) -> String {
 
 impl Report for PauseReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let messages: Vec<_> = self.nodes.values().map(describe).map(Text::new).collect();
+        let messages: Vec<_> = self
+            .nodes
+            .values()
+            .map(|pause| Text::new(describe(pause) + &pause.cut_off_clause()))
+            .collect();
         group_by_message(self.nodes.keys().zip(&messages), is_wide).collect()
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use neighsteer_contract::{pause::Pause, words::count};
+use neighsteer_contract::{need::routers_beyond_limit, pause::Pause, words::count};
 use neighsteer_ovn::model::rows::monitored::Database;
 use tokio::time::{Instant, sleep};
 
@@ -85,7 +85,12 @@ async fn run(
         sleep(POLL_INTERVAL).await;
     };
     output.report(&report.pause, |output| {
-        writeln!(output, "{}", report.describe())
+        writeln!(
+            output,
+            "{}{}",
+            report.describe(),
+            report.pause.cut_off_clause()
+        )
     })?;
     let is_unfinished = !report.is_done();
     Ok(Finding::found_if(is_unfinished))
@@ -114,7 +119,21 @@ fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
     } else {
         status.limited_routers.len()
     };
+    let is_steered_by_others = |bridge: &str| {
+        status
+            .steering
+            .iter()
+            .any(|it| *it.bridge == *bridge && it.standing_down)
+    };
+    let unsteered = status
+        .groups
+        .iter()
+        .filter(|group| answer.paused && !is_steered_by_others(&group.bridge));
+
     let pause = Pause {
+        networks_cut_off: unsteered
+            .map(|group| routers_beyond_limit(group.followers.len() + 1))
+            .sum(),
         paused: answer.paused,
         changed: answer.changed,
         settled: status.settled,
@@ -210,6 +229,24 @@ mod tests {
             assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
         }
         assert!(no_limit.is_done());
+    }
+
+    #[test]
+    fn pause_says_how_many_networks_are_beyond_the_resubmit_limit() {
+        for (followers, paused, expected) in [(100, true, 38), (100, false, 0), (20, true, 0)] {
+            let answer = PauseAnswer {
+                paused,
+                changed: true,
+                warning: None,
+            };
+            let status = json!({"groups": [{"followers": vec!["GR_blue"; followers]}]});
+            let pause = build_report(&answer, &serde_json::from_value(status).unwrap()).pause;
+            assert_eq!(pause.networks_cut_off, expected);
+            assert_eq!(
+                pause.cut_off_clause().contains("about 38 networks"),
+                expected > 0
+            );
+        }
     }
 
     #[test]
