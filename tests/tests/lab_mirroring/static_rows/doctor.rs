@@ -97,3 +97,23 @@ fn doctor_reports_ineffective_agent_flags() {
     assert_only_error(&[], "agent", "no answer in 5 s");
     agent.signal(Signal::SIGCONT).unwrap();
 }
+
+#[test]
+fn rows_of_a_deleted_router_are_an_error_only_if_they_stop_northd() {
+    let rig = Rig::with_udns(1);
+    let _agent = rig.agent(&[]);
+    let version = rig.wait_for_status("OVN's version", |status| {
+        status["ovn_version"].as_str().map(str::to_owned)
+    });
+    rig.lab
+        .insert_static_binding("rtoe-GR_gone_node", "172.18.0.9", "02:00:00:00:00:09")
+        .unwrap();
+    let (_, checks) = doctor(&rig, &[]);
+    let orphans = checks
+        .iter()
+        .find(|check| check.finding.contains("deleted router port"))
+        .unwrap();
+    let is_old = *version < *"25.03";
+    assert_eq!(orphans.verdict, if is_old { "error" } else { "warning" });
+    assert_eq!(orphans.finding.contains("before OVN 25.03"), is_old);
+}

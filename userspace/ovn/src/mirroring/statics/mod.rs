@@ -59,7 +59,7 @@ pub use static_row::{COLUMNS, StaticRow, TABLE};
 pub use static_settings::{Mode, Settings};
 pub use static_status::Status;
 pub use static_write::{Batch, Reason, RowOperation, RowWrite};
-pub use strategy::{Strategy, StrategyReason, northd_version, strategy};
+pub use strategy::{Strategy, StrategyReason, northd_version, scales_linearly, strategy};
 pub use targets::{Target, Treatment, targets};
 pub use unmarked_rows::claim_unmarked_rows;
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, rows_wanted, wanted};

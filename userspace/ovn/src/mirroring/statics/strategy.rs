@@ -131,7 +131,8 @@ pub fn strategy(
 
 /// Returns whether northd scales linearly with the number of static bindings. This is the case
 /// since OVN 25.03, which uses the same UUID for a static binding in both databases.
-fn scales_linearly(version: &str) -> bool {
+#[must_use]
+pub fn scales_linearly(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut next_number = || parts.next()?.parse::<u32>().ok();
     let year = next_number();

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use neighsteer_contract::words::count;
 use neighsteer_ovn::{
-    mirroring::statics::{Owner, StaticRow},
+    mirroring::statics::{Owner, StaticRow, northd_version, scales_linearly},
     model::masquerade::Masquerade,
 };
 
@@ -54,10 +54,25 @@ pub(super) async fn check(
         }
     };
 
-    check_rows(report, &survey);
+    let version = northd_version(model.rows());
+    check_rows(
+        report,
+        &survey,
+        version.is_some_and(|version| scales_linearly(version)),
+    );
 }
 
-fn check_rows(report: &mut Report, survey: &Survey) {
+fn check_rows(report: &mut Report, survey: &Survey, is_since_25_03: bool) {
+    let mut report_orphans = |found: String, advice: &str| {
+        if is_since_25_03 {
+            let effect = "a new router of the same name would use them";
+            report.warn(CHECK, format!("{found}; {effect}"), advice);
+        } else {
+            let effect =
+                "before OVN 25.03, northd stops processing changes until these rows are deleted";
+            report.error(CHECK, format!("{found}; {effect}"), advice);
+        }
+    };
     // An orphan is a row whose router port has been deleted.
     let is_orphan = |row: &&StaticRow| survey.deleted_ports.contains(&row.port);
     let our_orphans: Vec<_> = survey
@@ -68,7 +83,7 @@ fn check_rows(report: &mut Report, survey: &Survey) {
         .collect();
     if let Some(found) = describe_orphans(&our_orphans) {
         let advice = "stop the agent, run `neighsteer cleanup`, then start the agent again";
-        report.error(CHECK, found, advice);
+        report_orphans(found, advice);
     }
     let (foreign_orphans, other_foreign_rows): (Vec<_>, Vec<_>) =
         survey.rows_with_unknown_owner().partition(is_orphan);
@@ -76,7 +91,7 @@ fn check_rows(report: &mut Report, survey: &Survey) {
         && let Some(first) = foreign_orphans.first()
     {
         let found = format!("{found}; there is no evidence that neighsteer wrote them");
-        report.error(CHECK, found, removal_advice(first));
+        report_orphans(found, &removal_advice(first));
     }
     if let Some(first) = other_foreign_rows.first() {
         let found = format!(
@@ -93,13 +108,12 @@ fn check_rows(report: &mut Report, survey: &Survey) {
     }
 }
 
-/// Builds the error message for static bindings on deleted router ports. Returns `None` if `rows`
+/// Builds the message for static bindings on deleted router ports. Returns `None` if `rows`
 /// is empty.
 fn describe_orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(
-        "rows still refer to {} (the first is {}); before OVN 25.03, northd stops processing \
-         changes until these rows are deleted",
+        "rows still refer to {} (the first is {})",
         count(ports.len(), "deleted router port"),
         ports.first()?
     ))
