@@ -230,3 +230,21 @@ fn one_shot_commands_find_the_representor() {
         "{without_mode}"
     );
 }
+
+#[test]
+fn observer_fails_the_gate_if_its_representor_does_not_exist() {
+    let rig = Rig::with_udns(1);
+    let _agent = start_dpu_agent(&rig, &["--host-representor", "pf0hpf"]);
+    rig.wait_until_status("the bridge to be left out", |status| {
+        status["skipped"].to_string().contains("pf0hpf")
+    });
+    let output = rig.query(&["status", "--wait=1s"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        text.lines()
+            .next()
+            .is_some_and(|line| line.starts_with("NOT OK") && line.contains("pf0hpf")),
+        "{text}"
+    );
+    assert!(!output.status.success());
+}

@@ -106,6 +106,10 @@ impl<'a> HostChoice<'_, 'a> {
             return self.only_likely_port(evidence.learned);
         };
         if self.only_observes {
+            // The flows can settle a contradiction, but not a name that the bridge does not have.
+            if self.is_configured() {
+                self.expected_port()?;
+            }
             return Ok(port);
         }
         if self.dpu.is_some() && port == self.local() {
