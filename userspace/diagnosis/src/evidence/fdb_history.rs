@@ -271,6 +271,7 @@ mod tests {
             .map(|((vlan, mac), port, second)| SenderCounts {
                 port: Some((*port).into()),
                 frames: one_reply,
+                last_answer: Some(Millis(second * 1_000)),
                 first: Millis(second * 1_000),
                 last: Millis(second * 1_000),
                 ..SenderCounts::new(

@@ -203,8 +203,8 @@ impl NeighborTable {
     }
 
     /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
-    /// excluding proxied claims. Only frames that the bridge learns from count. For NDP that means
-    /// announcements, because OVN-Kubernetes forwards unicast NDP without using `NORMAL`.
+    /// excluding proxied claims. Only frames that the bridge learns from count: OVN-Kubernetes
+    /// forwards unicast NDP, and ARP requests for a Service's address, without using `NORMAL`.
     pub(crate) fn learnable_macs(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let received = self
             .neighbours
@@ -213,7 +213,7 @@ impl NeighborTable {
             .filter(|claim| !claim.is_proxied && claim.is_incoming());
         received.filter_map(move |claim| {
             let last = if claim.claimed().address.is_ipv4() {
-                claim.last
+                claim.last_answer.max(claim.last_announcement)?
             } else {
                 claim.last_announcement?
             };
