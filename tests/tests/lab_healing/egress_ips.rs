@@ -160,3 +160,24 @@ fn observer_sends_nothing_and_why_reports_missing_replies() {
         assert_eq!(status[counter], 0, "{counter}");
     }
 }
+
+/// The switch port or the cloud drops all that comes from the EgressIPs, so no announcement helps.
+#[test]
+fn egress_ip_that_stays_silent_after_its_announcement_gets_the_incident() {
+    let rig = Rig::from_lab(Lab::builder().pods_on_networks([0]).start().unwrap());
+    let outside = rig.lab.external_netns();
+    drop(routed_streams(&rig, Network::DEFAULT));
+    add_egress_ips(&rig);
+    for ip in EGRESS_IPS {
+        outside.ip(&format!("route add blackhole {ip}\n")).unwrap();
+    }
+    let _agent = agent_with_assignments(&rig, "--heal");
+    let pod = rig.lab.pod_netns(Network::DEFAULT);
+    let _streams = REMOTE.map(|ip| Stream::start(&pod, outside, ip, Kind::NewConnections).unwrap());
+
+    wait_for_cause(&rig, &EGRESS_IPS, "silent-host", "nothing comes back");
+    assert_eq!(
+        wait_for_why(&rig, "although the agent has announced it"),
+        Some(EXIT_UNKNOWN)
+    );
+}

@@ -1,5 +1,5 @@
 //! Reports `node-address-taken` if this node sends from an EgressIP or VIP that is not its own, and
-//! `silent-host` if nothing comes back to an address that the API server does not confirm.
+//! `silent-host` if nothing comes back to such an address.
 //!
 //! The answers to such packets go to another host. So the neighbours that get the packets look
 //! silent, although they are healthy.
@@ -18,6 +18,13 @@ impl Inspection<'_> {
             let address = source.address;
             let is_symptom = |finding: &Finding| self.is_symptom_of(source, finding);
             let Some(holder) = self.describe_holder(source) else {
+                if source.assignment == Assignment::ThisNode && source.lacks_answers {
+                    // A neighbour whose MAC has changed is the likelier cause.
+                    findings.retain(|finding| {
+                        let figures = finding.figures.as_ref();
+                        !is_symptom(finding) || figures.is_some_and(|it| it.previous_mac.is_some())
+                    });
+                }
                 unconfirmed.push(source);
                 continue;
             };
@@ -31,7 +38,9 @@ impl Inspection<'_> {
 
         // A neighbour that answers nothing at all may be at fault, so its finding stays.
         for finding in findings.iter_mut() {
-            let mut sources = unconfirmed.iter();
+            let mut sources = unconfirmed
+                .iter()
+                .filter(|it| it.assignment != Assignment::ThisNode);
             if let Some(source) = sources.find(|source| self.is_symptom_of(source, finding)) {
                 finding.diagnosis.advice = format!(
                     "this node sends from {}, which may not be its own, and for which that \
@@ -58,6 +67,13 @@ impl Inspection<'_> {
 
     fn unconfirmed_finding(&self, source: &ForeignSource) -> Finding {
         let address = source.address;
+        let advice = if source.assignment == Assignment::ThisNode {
+            "the API server assigns this EgressIP to this node, and an agent that heals announces \
+             it. Check that the switch port or the cloud allows packets from the address"
+                .to_owned()
+        } else {
+            unconfirmed_advice(source)
+        };
         let diagnosis = Diagnosis {
             what: format!(
                 "this node sends from {address}, and nothing comes back, although \
@@ -65,9 +81,8 @@ impl Inspection<'_> {
             ),
             effect: format!("connections that leave this node from {address} get no answer"),
             advice: format!(
-                "{}. If the next hop has this node's MAC for the address, look for a firewall or \
-                 for dead servers",
-                unconfirmed_advice(source)
+                "{advice}. If the next hop has this node's MAC for the address, look for a \
+                 firewall, for dead servers, or for a fault beyond the next hop"
             ),
             ..self.new_diagnosis(Cause::SilentHost, address)
         };

@@ -210,7 +210,7 @@ pub struct SilentEgressIp {
     pub waits_for_ovnkube: bool,
 }
 
-/// An address that this node sends from, although it may be another host's.
+/// An address that this node sends from, although it may be another host's, or gets no answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignSource {
     pub address: IpAddr,
@@ -220,8 +220,7 @@ pub struct ForeignSource {
     /// Whether the address is known not to be this node's alone, even if no connection is known to
     /// fail.
     pub is_fault: bool,
-    /// Whether the address is unconfirmed, and gets no answers from its peers although their
-    /// next hop works.
+    /// Whether the address gets no answers from its peers, although their next hop works.
     pub lacks_answers: bool,
     /// The MACs to which the unanswered packets go.
     pub peers: BTreeSet<Mac>,

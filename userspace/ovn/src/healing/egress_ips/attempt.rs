@@ -286,6 +286,7 @@ impl Entry {
             frames_sent: frames_sent + 1,
         };
         self.silence.announced_at = Some(now);
+        self.silence.was_announced = true;
         self.silence.next_packet_at = None;
         // The prober starts the round again if ovs-vswitchd fails to send a frame.
         self.announcements().into_iter().cycle().nth(frames_sent)

@@ -1,4 +1,4 @@
-//! Collects the evidence for an incident about a silent address that the agent does not announce.
+//! Collects the evidence for an incident about a silent address that this node sends from.
 
 use super::{Assignment, Entry, IN_FLIGHT_MS, LOSS_VISIBLE_MS, egress_traffic};
 use crate::{
@@ -10,7 +10,7 @@ use neighsteer_common::ids::Mac;
 
 /// How long a node may send from an address that has moved, while ovnkube catches up.
 const HANDOVER_MS: u64 = 3_000;
-/// How long an unconfirmed address must lose its answers while its next hop works.
+/// How long an address must lose its answers while its next hop works.
 const MIN_OUTAGE_MS: u64 = 10_000;
 /// How long an answer to other traffic shows that the next hop works.
 const MAX_ANSWER_AGE_MS: u64 = MIN_OUTAGE_MS / 2;
@@ -47,7 +47,8 @@ impl Entry {
     }
 
     /// Whether answers have long been owed, although the next hop works. One new peer may only be
-    /// behind a firewall, so it takes several, or traffic that has just worked.
+    /// behind a firewall, so it takes several, traffic that has just worked, or a failed repair of
+    /// an address that has never got an answer.
     fn lacks_answers(
         &mut self,
         neighbours: &NeighbourTable,
@@ -62,13 +63,14 @@ impl Entry {
                 .is_some_and(|(hop, mac)| !neighbours.has_failed(hop, mac));
         let worked_at = egress_traffic(self.ip, node).answered_at;
         let has_worked = |until: Millis| worked_at.is_some_and(|at| until.since(at) < MAX_PAUSE_MS);
+        let has_repair_failed = worked_at.is_none() && self.silence.was_announced;
         let silence = &mut self.silence;
         silence.path_works_since = path_works.then(|| silence.path_works_since.unwrap_or(now));
         let times = silence.first_peer_silent_at.zip(silence.path_works_since);
         times
             .zip(node.peers(self.ip))
             .is_some_and(|((first_at, works_since), peers)| {
-                (peers.fell_silent_at > first_at || has_worked(first_at))
+                (peers.fell_silent_at > first_at || has_worked(first_at) || has_repair_failed)
                     && peers.awaited_at.since(first_at.max(works_since)) >= MIN_OUTAGE_MS
             })
     }
@@ -100,14 +102,19 @@ impl Entry {
             }
         };
         let is_used = node.is_egress_ip(self.ip);
-        let lacks_answers = self.lacks_answers(neighbours, node, now);
-        (is_unconfirmed || is_proven || other_mac.is_some()).then(|| ForeignSource {
-            address: self.ip,
-            assignment: self.silence.assignment.clone().unwrap_or_default(),
-            other_mac,
-            is_fault: is_used && is_proven && traffic.sent_at.since(since) >= HANDOVER_MS,
-            lacks_answers: is_used && is_unconfirmed && lacks_answers,
-            peers: self.silence.peers.clone(),
+        // The state of `lacks_answers` must follow each reading.
+        let lacks_answers = self.lacks_answers(neighbours, node, now)
+            && is_used
+            && (is_unconfirmed || self.is_assigned_here() && awaits_answers);
+        (is_unconfirmed || lacks_answers || is_proven || other_mac.is_some()).then(|| {
+            ForeignSource {
+                address: self.ip,
+                assignment: self.silence.assignment.clone().unwrap_or_default(),
+                other_mac,
+                is_fault: is_used && is_proven && traffic.sent_at.since(since) >= HANDOVER_MS,
+                lacks_answers,
+                peers: self.silence.peers.clone(),
+            }
         })
     }
 }

@@ -83,11 +83,14 @@ pub(super) async fn checks(
         .data_source
         .query_agent::<AgentStatus>(Command::Status)
         .await;
-    let Some(healing) = status
-        .unwrap_or_default()
-        .healing
-        .remove(&examiner.group.bridge)
-    else {
+    let status = status.unwrap_or_default();
+    let has_incident = |address| {
+        status
+            .incidents
+            .iter()
+            .any(|it| it.issue.subject.address() == Some(address))
+    };
+    let Some(healing) = status.healing.get(&examiner.group.bridge) else {
         return Vec::new();
     };
     // For a UDN, the bridge applies the EgressIP based on a packet mark, which `why` does not
@@ -102,13 +105,25 @@ pub(super) async fn checks(
     let silent = healing.silent_egress_ips.iter().filter(may_be_used);
     silent
         .take(MAX_ADDRESSES)
-        .map(|silent| check(silent, healing.state, pod_egress_ip.is_some()))
+        .map(|silent| {
+            check(
+                silent,
+                healing.state,
+                pod_egress_ip.is_some(),
+                has_incident(silent.address),
+            )
+        })
         .collect()
 }
 
 /// Describes one silent EgressIP. The advice depends on whether healing is active, because the
 /// agent then announces the address to correct a stale MAC on the next hop.
-fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) -> Check {
+fn check(
+    silent: &SilentEgressIp,
+    healing_state: State,
+    is_used_by_pod: bool,
+    has_incident: bool,
+) -> Check {
     let address = silent.address;
     let label = if is_used_by_pod {
         "the pod's EgressIP"
@@ -168,7 +183,7 @@ fn check(silent: &SilentEgressIp, healing_state: State, is_used_by_pod: bool) ->
     };
     let had_return_traffic = silent.was_answered;
     let may_affect_sender =
-        is_used_by_pod || had_return_traffic || is_foreign || !silent.is_announced;
+        is_used_by_pod || had_return_traffic || is_foreign || has_incident || !silent.is_announced;
     // `Part::Answer` is the step of `why` that covers the return path.
     if is_used_by_pod && is_foreign {
         Part::Answer.failed(finding, advice)
