@@ -1042,7 +1042,7 @@ spec:
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
         summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
+      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored|static-binding|host-interface"}
         > 0
       for: 1m
       labels:
@@ -1076,7 +1076,7 @@ spec:
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
         summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
+      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored|static-binding|host-interface"}
         > 0
       for: 15m
       labels:

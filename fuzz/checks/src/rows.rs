@@ -172,7 +172,7 @@ fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
             .filter_map(|(other, members)| Some((&**other, members.source.as_ref()?)))
             .collect();
         let others = OtherSources::new(&others, &row_refs);
-        let report = report(bridge, members, &row_refs, &others, &settings, now);
+        let report = report(bridge, members, &row_refs, &[], &others, &settings, now);
         assert_eq!(report.followers.len(), members.followers.len());
     }
 

@@ -9,6 +9,7 @@ use std::{
 
 use neighsteer_common::ids::Mac;
 use neighsteer_tests::{
+    exit_code::EXIT_OK,
     frames::{arp_reply, broadcast_arp_request},
     lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, OvnVersion},
 };
@@ -16,8 +17,12 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::{
-    MAC_A, MAC_B,
-    faults::{Mode, add_host_address, send, send_from_pod, start_node, wait_for_counter_reading},
+    HOST_IP, MAC_A, MAC_B,
+    faults::{
+        Mode, add_host_address, all_incidents, send, send_from_pod, start_node,
+        wait_for_counter_reading,
+    },
+    host::assert_says,
 };
 
 /// Long enough for any fault to raise an incident. The node checks, for example, wait 15.5 s.
@@ -115,4 +120,43 @@ fn healthy_node_raises_no_incidents_while_observing() {
 #[test]
 fn healthy_node_raises_no_incidents_while_steering() {
     assert_no_incidents(Mode::Steering);
+}
+
+#[test]
+fn trace_and_diff_of_flows_find_nothing_beside_an_observer() {
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    let trace = [
+        "trace",
+        "--arp-reply",
+        "--from",
+        "172.18.0.1/02:42:ac:12:00:01",
+    ];
+    let state = rig.lab.state_directory().display().to_string();
+    for (command, text) in [
+        (&trace[..], "only what steering would do"),
+        (&["flows", "--diff"], "no difference"),
+        (&["flows", "--diff", "--bridge", "br-int"], "no difference"),
+    ] {
+        assert_says(
+            &rig,
+            &[command, &["--state-dir", &state]].concat(),
+            EXIT_OK,
+            text,
+        );
+    }
+}
+
+/// OVN-Kubernetes v1.5 has no `NORMAL` in its flow for requests for a Service's address.
+#[test]
+fn host_that_only_asks_for_a_service_address_raises_nothing() {
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    rig.lab.pause_manager().unwrap();
+    let service = Ipv4Addr::new(172, 18, 0, 50);
+    let flow = format!("priority=110,arp,arp_op=1,arp_tpa={service},actions=LOCAL");
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
+    for reading in 3..=10 {
+        send(&rig, &[broadcast_arp_request(MAC_A, HOST_IP, service)]);
+        wait_for_counter_reading(&rig, reading);
+    }
+    assert_eq!(all_incidents(&rig), Vec::<serde_json::Value>::new());
 }

@@ -24,13 +24,17 @@ const WHY: [&str; 3] = ["why", "tenant-1", "172.18.0.1"];
 const READINGS: u8 = 8;
 
 fn wait_for_host_incident(rig: &Rig, text: &str) {
-    provoke_incidents(rig, [("old-mac this node".to_owned(), text)], no_traffic);
+    provoke_incidents(
+        rig,
+        [("host-interface this node".to_owned(), text)],
+        no_traffic,
+    );
 }
 
 #[track_caller]
-fn assert_says(rig: &Rig, command: &[&str], code: i32, expected: &str) {
+pub(crate) fn assert_says(rig: &Rig, command: &[&str], code: i32, expected: &str) {
     let output = match command {
-        ["status"] => rig.query(command).output().unwrap(),
+        ["status" | "neighbors", ..] => rig.query(command).output().unwrap(),
         _ => rig.run(command),
     };
     let text = String::from_utf8_lossy(&output.stdout);

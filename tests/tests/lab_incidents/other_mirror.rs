@@ -45,9 +45,11 @@ fn check_missing_mirror(mode: Mode) {
     for host in hosts {
         let host = host.to_string();
         let mac = GATEWAY_MAC.to_string();
-        rig.lab
-            .insert_mac_binding(Network(1), &host, &mac, now_ms())
-            .unwrap();
+        for network in rig.lab.udns() {
+            rig.lab
+                .insert_mac_binding(network, &host, &mac, now_ms())
+                .unwrap();
+        }
     }
     wait_for_incidents(&rig, &[], send);
 }
@@ -63,7 +65,7 @@ fn steering_agent_reports_unmirrored_rows_while_standing_down() {
 }
 
 #[test]
-fn why_says_that_a_follower_that_lost_its_row_gets_no_replies() {
+fn why_and_status_say_that_a_follower_that_lost_its_row_gets_no_replies() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     let mac = GATEWAY_MAC.to_string();
@@ -80,4 +82,9 @@ fn why_says_that_a_follower_that_lost_its_row_gets_no_replies() {
         }
         assert!(rig.run(&["why", "tenant-2", gateway]).status.success());
     }
+    let expected = [(
+        "not-mirrored followers".to_owned(),
+        "to the routers of tenant-1",
+    )];
+    provoke_incidents(&rig, expected, || ());
 }

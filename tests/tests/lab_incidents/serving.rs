@@ -254,7 +254,11 @@ fn node_address_on_the_uplink_is_named_by_status_doctor_and_why() {
         format!("addr del {NODE_IPV4}/16 dev br-ex\naddr add {NODE_IPV4}/16 dev {uplink}\n");
     rig.lab.node_netns().ip(&commands).unwrap();
     let text = format!("{NODE_IPV4} is on the uplink {uplink} instead of br-ex");
-    provoke_incidents(&rig, [("old-mac this node".to_owned(), &*text)], no_traffic);
+    provoke_incidents(
+        &rig,
+        [("host-interface this node".to_owned(), &*text)],
+        no_traffic,
+    );
     assert_why(&rig, GATEWAY_IPV4.into(), EXIT_FAULT, &text);
     for output in [
         rig.run(&["doctor"]),

@@ -10,9 +10,10 @@ use neighsteer_contract::{
 use serde::{Deserialize, de::IgnoredAny};
 
 /// The causes for which `doctor` reports an error, because it sees the fault on the node itself.
-const ERROR_CAUSES: [&str; 4] = [
+const ERROR_CAUSES: [&str; 5] = [
     "daemon-down",
     "frames-dropped",
+    "host-interface",
     "port-missing",
     "stale-flows",
 ];
@@ -134,16 +135,7 @@ impl StatusAnswer {
     }
 
     pub(crate) fn into_findings(self) -> Vec<Finding> {
-        // `doctor` also sees the faults of the host's own interface.
-        let incidents = self.status.incidents.iter();
-        let host_faults: Vec<_> = incidents
-            .filter(|it| (&*it.cause, &*it.subject) == ("old-mac", "this node"))
-            .map(|it| it.what.clone())
-            .collect();
-        let is_error = |(what, cause): (&str, &str)| {
-            ERROR_CAUSES.contains(&cause)
-                || host_faults.iter().any(|fault| what.ends_with(&**fault))
-        };
+        let is_error = |(_, cause): (&str, &str)| ERROR_CAUSES.contains(&cause);
         let items = self.into_health(Text::default()).items.kept.into_iter();
         items
             .map(|item| Finding {

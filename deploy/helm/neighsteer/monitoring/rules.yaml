@@ -3,7 +3,7 @@ groups:
   - name: neighsteer
     rules:
       - alert: NeighsteerNodeAtRisk
-        expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"} > 0
+        expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored|static-binding|host-interface"} > 0
         for: 1m
         labels:
           severity: critical
@@ -31,7 +31,7 @@ groups:
           description: "`neighsteer incidents` on the node names the address and the hosts."
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
-        expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"} > 0
+        expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored|static-binding|host-interface"} > 0
         for: 15m
         labels:
           severity: warning

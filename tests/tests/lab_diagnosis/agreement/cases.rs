@@ -62,6 +62,7 @@ pub(super) fn problems() -> Vec<Value> {
         json!({"heal_needs_steering": ["br-ex"], "healing": unavailable, "steering_gate": false}),
         json!({"heal_needs_steering": ["br-ex"], "healing": unavailable,
             "steering": [{"standing_down": true}]}),
+        json!({"not_judged": true}),
         json!({"not_checked": {"br-ex": "its flows cannot be read"}}),
         source(json!({"synced": false})),
         source(json!({"synced": true, "nodes": {"current": false}})),

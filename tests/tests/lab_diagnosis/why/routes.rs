@@ -189,8 +189,12 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "shop 172.18.0.1",
-        EXIT_UNKNOWN,
-        &["gateway mode local", "172.18.0.1 answers from"],
+        EXIT_OK,
+        &[
+            "gateway mode local",
+            "172.18.0.1 answers from",
+            "this host's forwarding, firewall and NAT",
+        ],
     );
     expect_why(
         &rig,
@@ -205,6 +209,24 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         EXIT_FAULT,
         &["gateway mode local", "no host answers"],
     );
+
+    let ip = |arguments: &str| run_with_args(rig.lab.node_netns().command("ip"), arguments);
+    ip("route add default via 172.18.0.1");
+    expect_why(
+        &rig,
+        "shop 198.51.100.1",
+        EXIT_OK,
+        &["through 172.18.0.1 on br-ex", "172.18.0.1 answers from"],
+    );
+    rig.lab.clear_mac_bindings().unwrap();
+    ip("neigh replace 172.18.0.1 lladdr 52:00:00:00:00:0a dev br-ex");
+    expect_why(
+        &rig,
+        "shop 198.51.100.1",
+        EXIT_FAULT,
+        &["52:00:00:00:00:0a"],
+    );
+    ip("neigh del 172.18.0.1 dev br-ex");
 
     // Simulate a new network whose flows ovnkube-node has not written yet.
     add_flow(&rig, "priority=101,ip,nw_src=169.254.0.13,actions=NORMAL");
@@ -236,5 +258,53 @@ fn why_names_a_route_that_only_the_host_has() {
         expect_why(&rig, &question, EXIT_UNKNOWN, &["directly on br-ex"]);
         ip(&format!("route replace {subnet} via {gateway}"));
         expect_why(&rig, &question, EXIT_OK, &["nothing is wrong"]);
+    }
+}
+
+#[test]
+fn why_fails_without_a_snat_rule_unless_the_network_is_advertised() {
+    let rig = start_node();
+    nbctl(&rig, &format!("lr-nat-del {}", Network(1).gateway_router()));
+    for address in ["172.18.0.1", "2001:db8::1"] {
+        expect_why(
+            &rig,
+            &format!("tenant-1 {address}"),
+            EXIT_FAULT,
+            &["has no SNAT rule for"],
+        );
+        expect_why(
+            &rig,
+            &format!("tenant-2 {address}"),
+            EXIT_OK,
+            &["nothing is wrong"],
+        );
+    }
+
+    rig.lab.pause_manager().unwrap();
+    add_flow(&rig, "priority=300,ip,nw_dst=10.0.0.0/8,actions=NORMAL");
+    let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        text.contains("answers from") && text.contains("right only with BGP"),
+        "{text}"
+    );
+}
+
+#[test]
+fn why_blames_this_node_if_a_rule_on_the_uplink_drops_its_requests() {
+    let rig = start_node();
+    let uplink = rig.lab.uplink();
+    // A queue without room drops each frame.
+    run_with_args(
+        rig.lab.node_netns().command("tc"),
+        &format!("qdisc add dev {uplink} root pfifo limit 0"),
+    );
+    for address in ["172.18.0.1", "fd00:18::1"] {
+        expect_why(
+            &rig,
+            &format!("tenant-1 {address}"),
+            EXIT_FAULT,
+            &["none has left that interface"],
+        );
     }
 }

@@ -110,7 +110,7 @@ fn late_proxy_is_not_asked_and_the_output_says_so() {
             let expected = [
                 "it is not checked whether another host answers",
                 command_that_asks_all(address),
-                "nor is whether a second host has the address",
+                "; whether a second host has the address",
             ];
             let run = || asked_by_why(&rig, address, EXIT_OK, &expected);
             let asked = with_responders(&rig.lab, &[(MAC_B, address)], LATE, run).unwrap();

@@ -24,6 +24,7 @@ mod own_addresses;
 mod reply_balance;
 mod request_table;
 mod router_bindings;
+mod static_table;
 mod uplink_counts;
 
 pub(super) use self::{
@@ -48,6 +49,7 @@ pub use self::{
     reply_balance::ProbeReplies,
     request_table::RequestTable,
     router_bindings::{BindingTable, Bindings},
+    static_table::StaticTable,
     uplink_counts::UplinkCounts,
 };
 pub(crate) use self::{

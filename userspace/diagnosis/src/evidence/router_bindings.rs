@@ -12,11 +12,16 @@ use std::{
 
 use neighsteer_common::ids::{Mac, OfPort};
 use neighsteer_ovn::{
-    mirroring::mirror::{BindingRow, Mirror, RouterRows, Table},
+    mirroring::{
+        mirror::{BindingRow, Mirror, RouterRows, Table},
+        statics::StaticRow,
+    },
     model::topology::{BridgeGroup, GatewayRouter},
     steering::redirect::Redirect,
 };
 use neighsteer_ovsdb::value::Uuid;
+
+use super::StaticTable;
 
 /// `MAC_Binding` rows, indexed by IP address. The caller is responsible for bounding its size.
 #[derive(Clone, Debug, Default)]
@@ -105,6 +110,7 @@ impl BindingTable {
 pub struct Bindings<'a> {
     origin: Origin<'a>,
     redirects: &'a [Redirect],
+    statics: Option<(&'a StaticTable, &'a BridgeGroup)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +130,7 @@ impl<'a> Bindings<'a> {
         Self {
             origin,
             redirects: &[],
+            statics: None,
         }
     }
 
@@ -133,14 +140,28 @@ impl<'a> Bindings<'a> {
         Self { redirects, ..self }
     }
 
-    /// The number of routers whose rows were skipped to keep the table from growing too large.
+    /// Attaches the static bindings, which the routers of `group` may use instead of these rows.
+    #[must_use]
+    pub fn with_statics(self, table: Option<&'a StaticTable>, group: &'a BridgeGroup) -> Self {
+        let statics = table.map(|table| (table, group));
+        Self { statics, ..self }
+    }
+
+    /// Whether the router's rows were read. Some are skipped to keep the table small.
+    pub(crate) fn has_read(self, router: &GatewayRouter) -> bool {
+        match self.origin {
+            Origin::Mirror(_) => true,
+            Origin::Table(table, _) => table.ports.contains(&router.external_port),
+        }
+    }
+
+    /// The number of routers whose rows were skipped.
     #[must_use]
     pub fn routers_not_read(self) -> usize {
-        let Origin::Table(table, group) = self.origin else {
+        let Origin::Table(_, group) = self.origin else {
             return 0;
         };
-        let is_skipped = |router: &&GatewayRouter| !table.ports.contains(&router.external_port);
-        group.routers().filter(is_skipped).count()
+        group.routers().filter(|it| !self.has_read(it)).count()
     }
 
     /// Returns the number of rows per port, including ports on other bridges. This scans every row.
@@ -196,6 +217,7 @@ impl<'a> Bindings<'a> {
         BindingIndex {
             rows,
             redirects: self.redirects,
+            statics: self.statics,
         }
     }
 }
@@ -204,17 +226,59 @@ impl<'a> Bindings<'a> {
 pub(crate) struct BindingIndex<'a> {
     rows: RouterRows<'a>,
     redirects: &'a [Redirect],
+    statics: Option<(&'a StaticTable, &'a BridgeGroup)>,
 }
 
 impl<'a> BindingIndex<'a> {
     /// The first `max` addresses that a router has a binding for.
     pub(crate) fn addresses(&self, max: usize) -> Vec<IpAddr> {
-        self.rows.addresses().take(max).collect()
+        let only_static = self
+            .static_addresses()
+            .filter(|ip| self.learnt_mac(*ip).is_none());
+        let addresses = self.rows.addresses().chain(only_static);
+        addresses.take(max).collect()
     }
 
-    /// Returns each router's external port and its MAC for `address`.
+    /// The addresses with a static binding, except OVN-Kubernetes' masquerade addresses.
+    pub(crate) fn static_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.statics.into_iter().flat_map(|(table, group)| {
+            let on_link = &group.on_link;
+            let addresses = table.by_address.keys().copied();
+            addresses.filter(|ip| on_link.contains(*ip) && !on_link.is_masquerade(*ip))
+        })
+    }
+
+    /// Returns the static bindings that routers use for `address`, in router order.
+    pub(crate) fn static_rows(&self, address: IpAddr) -> Vec<&'a StaticRow> {
+        let Some((table, group)) = self.statics else {
+            return Vec::new();
+        };
+        let Some(rows) = table.by_address.get(&address) else {
+            return Vec::new();
+        };
+        let learnt: BTreeMap<_, _> = self.rows.macs(address).into_iter().collect();
+        group
+            .routers()
+            .filter_map(|router| rows.get(&router.external_port))
+            .filter(|row| row.mac_in_use(learnt.get(&row.port).copied()).is_some())
+            .collect()
+    }
+
+    /// Returns the MAC in the first `MAC_Binding` row for `address`, even if no router uses it.
+    pub(crate) fn learnt_mac(&self, address: IpAddr) -> Option<Mac> {
+        self.rows.macs(address).first().map(|(_, mac)| *mac)
+    }
+
+    /// Returns each router's external port, and the MAC in the row that it uses for `address`.
     pub(crate) fn macs(&self, address: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
-        self.rows.macs(address)
+        let statics = self.static_rows(address).into_iter();
+        let statics: BTreeMap<_, _> = statics
+            .filter_map(|row| Some((&row.port, row.mac?)))
+            .collect();
+        let mut macs = self.rows.macs(address);
+        macs.retain(|(port, _)| !statics.contains_key(port));
+        macs.extend(statics);
+        macs
     }
 
     /// Returns the destination MAC that each router's packets carry on the wire, after applying

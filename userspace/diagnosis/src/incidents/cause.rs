@@ -43,15 +43,19 @@ pub enum Cause {
     /// No-flood flags stop NAs or announcements from reaching gateway routers on a bridge that
     /// is not steered.
     NoFlood,
-    /// Another program steers the bridge, and does not mirror.
+    /// Another program steers the bridge, and does not mirror to all routers.
     NotMirrored,
     /// Another host claims an IP address or the MAC of this node.
     NodeAddressTaken,
     /// Several hosts claim one address.
     AddressDisputed,
     /// Routers, the host or a Node object have an old MAC for a neighbour, or disagree on this
-    /// node's MAC or addresses. Or the host's interface is down, or has lost a permanent neighbour.
+    /// node's MAC or addresses.
     OldMac,
+    /// A static binding gives gateway routers a wrong MAC for a neighbour.
+    StaticBinding,
+    /// The host's interface is down, or has lost an address or a permanent neighbour.
+    HostInterface,
     /// This node sends requests for a neighbour that does not answer.
     NoAnswer,
     /// A neighbour answers, and the gateway router that sent the request learns nothing.
@@ -75,8 +79,8 @@ pub enum Cause {
     MirrorFull,
     /// The kernel's neighbour table is nearly full, or has overflowed.
     KernelTableFull,
-    /// Packets go to a neighbour's known MAC, or leave from a VIP or an unconfirmed EgressIP, and
-    /// nothing comes back.
+    /// Packets go to a neighbour's known MAC, or leave from a VIP or an EgressIP, and nothing
+    /// comes back.
     SilentHost,
     /// A cause that only a newer agent knows.
     #[default]

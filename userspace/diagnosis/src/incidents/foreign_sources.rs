@@ -13,7 +13,7 @@ use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice};
 impl Inspection<'_> {
     /// Adds a finding for each such address, in place of the findings that it causes.
     pub(super) fn check_foreign_sources(&self, findings: &mut Vec<Finding>) {
-        let mut unconfirmed = Vec::new();
+        let mut silent = Vec::new();
         for source in &self.own_addresses.foreign_sources {
             let address = source.address;
             let is_symptom = |finding: &Finding| self.is_symptom_of(source, finding);
@@ -25,7 +25,7 @@ impl Inspection<'_> {
                         !is_symptom(finding) || figures.is_some_and(|it| it.previous_mac.is_some())
                     });
                 }
-                unconfirmed.push(source);
+                silent.push(source);
                 continue;
             };
             if source.is_fault || findings.iter().any(is_symptom) {
@@ -38,20 +38,18 @@ impl Inspection<'_> {
 
         // A neighbour that answers nothing at all may be at fault, so its finding stays.
         for finding in findings.iter_mut() {
-            let mut sources = unconfirmed
-                .iter()
-                .filter(|it| it.assignment != Assignment::ThisNode);
+            let mut sources = silent.iter();
             if let Some(source) = sources.find(|source| self.is_symptom_of(source, finding)) {
                 finding.diagnosis.advice = format!(
-                    "this node sends from {}, which may not be its own, and for which that \
+                    "this node sends from {}, for which that \
                      neighbour may have another MAC: {}. Otherwise, {}",
                     source.address,
-                    unconfirmed_advice(source),
+                    source_advice(source),
                     finding.diagnosis.advice
                 );
             }
         }
-        unconfirmed.retain(|source| {
+        silent.retain(|source| {
             let is_explained = |finding: &Finding| {
                 blames_receiver(source, finding)
                     || finding.diagnosis.subject.address() == Some(source.address)
@@ -59,21 +57,15 @@ impl Inspection<'_> {
             source.lacks_answers && !findings.iter().any(is_explained)
         });
         findings.extend(
-            unconfirmed
+            silent
                 .into_iter()
-                .map(|source| self.unconfirmed_finding(source)),
+                .map(|source| self.silent_source_finding(source)),
         );
     }
 
-    fn unconfirmed_finding(&self, source: &ForeignSource) -> Finding {
+    fn silent_source_finding(&self, source: &ForeignSource) -> Finding {
         let address = source.address;
-        let advice = if source.assignment == Assignment::ThisNode {
-            "the API server assigns this EgressIP to this node, and an agent that heals announces \
-             it. Check that the switch port or the cloud allows packets from the address"
-                .to_owned()
-        } else {
-            unconfirmed_advice(source)
-        };
+        let advice = source_advice(source);
         let diagnosis = Diagnosis {
             what: format!(
                 "this node sends from {address}, and nothing comes back, although \
@@ -158,8 +150,13 @@ fn blames_receiver(source: &ForeignSource, finding: &Finding) -> bool {
         && macs.any(|mac| source.peers.contains(mac))
 }
 
-/// Says why the agent does not announce the address, and what an operator can do instead.
-fn unconfirmed_advice(source: &ForeignSource) -> String {
+/// Says whether the agent announces the address, and what an operator can do.
+fn source_advice(source: &ForeignSource) -> String {
+    if source.assignment == Assignment::ThisNode {
+        return "the API server assigns this EgressIP to this node, and an agent that heals \
+                announces it. Check that the switch port or the cloud allows packets from the address"
+            .to_owned();
+    }
     let (reason, remedy) = if source.assignment == Assignment::NoAnswer {
         (
             "the API server does not answer, or has no Node object for this node",

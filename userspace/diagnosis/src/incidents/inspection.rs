@@ -157,6 +157,7 @@ impl<'a> Inspection<'a> {
         findings.extend(self.check_lookup_limit());
         self.check_fdb(&mut findings);
         self.check_addresses(traffic, &mut findings);
+        self.check_static_bindings(traffic, &mut findings);
         self.check_resolution(traffic, &mut findings);
         self.check_silent_hosts(traffic, &mut findings);
 

@@ -31,6 +31,7 @@ mod rate_limit;
 mod scan;
 mod serving_macs;
 mod silent_host;
+mod static_binding;
 #[cfg(test)]
 mod tests;
 mod tracker;

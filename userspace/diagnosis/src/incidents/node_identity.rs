@@ -27,7 +27,7 @@ struct Clones {
 impl Inspection<'_> {
     /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
     /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
-    /// MAC or addresses, or the host's interface has a fault.
+    /// MAC or addresses, and `host-interface` if the host's interface has a fault.
     pub(super) fn check_node_mac_and_addresses(&self, findings: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group
@@ -160,7 +160,7 @@ impl Inspection<'_> {
                 what: fault.what,
                 effect: fault.effect.to_owned(),
                 advice: fault.advice,
-                ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
+                ..self.new_diagnosis(Cause::HostInterface, Scope::ThisNode)
             };
             return Some(diagnosis.with_figures(Figures::new(1_u64, "differences")));
         }

@@ -21,11 +21,11 @@ use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, advice};
 use crate::evidence::{BindingIndex, IpTraffic, Neighbour, all_remote, is_link_local};
 
 /// Grace period for routers to learn a neighbour's new MAC, in ms.
-const LEARN_TIMEOUT_MS: u64 = 5_000;
+pub(super) const LEARN_TIMEOUT_MS: u64 = 5_000;
 /// Packets to the old MAC within this many ms of a change may be from routers that have since learnt.
 const SWITCHOVER_MS: u64 = 3_000;
 /// An old MAC is no longer in use after this many ms without a packet.
-const IDLE_MS: u64 = 30_000;
+pub(super) const IDLE_MS: u64 = 30_000;
 /// A row only counts as newer than a frame if it was written more than this many ms later.
 const ROW_DELAY_MS: i64 = 1_000;
 /// The label used in messages when the host kernel has a stale entry.
@@ -151,6 +151,10 @@ impl Inspection<'_> {
                 return None;
             }
             self.add_shared_bindings(address, &mut routers);
+            // `static-binding` reports the routers that use a static binding.
+            let statics = bindings.iter().flat_map(|rows| rows.static_rows(address));
+            let static_ports: BTreeSet<_> = statics.map(|row| &row.port).collect();
+            routers.retain(|(port, _)| !static_ports.contains(port));
         }
         let total_routers = routers.len();
         routers.retain(|(port, stored_mac)| is_old(*stored_mac) && !self.gateway.is_bypassed(port));
@@ -247,7 +251,7 @@ impl Inspection<'_> {
     }
 
     /// Whether the uplink shows that no packet for or through `address` has gone to `mac` after `since`.
-    fn is_unused(
+    pub(super) fn is_unused(
         &self,
         (address, mac): (IpAddr, Mac),
         since: Millis,

@@ -59,6 +59,7 @@ impl Input {
             Self::Meters => &[Cause::RateLimit],
             Self::Bindings => &[
                 Cause::OldMac,
+                Cause::StaticBinding,
                 Cause::AnswerLost,
                 Cause::NotMirrored,
                 Cause::BindingTableGrows,
@@ -140,6 +141,8 @@ impl Unchecked {
     pub fn follows_stall(incident: &Incident, stalled_at: Millis, now: Millis) -> bool {
         let causes = [
             Cause::OldMac,
+            Cause::StaticBinding,
+            Cause::HostInterface,
             Cause::NoAnswer,
             Cause::AnswerLost,
             Cause::SilentHost,

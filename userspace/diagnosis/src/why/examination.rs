@@ -65,14 +65,10 @@ impl Evidence<'_> {
     /// Returns the MAC the router was using before the probe, and the static binding it came from,
     /// if any.
     pub(super) fn bound_mac(&self) -> Option<(Mac, Option<StaticBinding>)> {
-        match (self.static_binding, self.before[ROUTER]) {
-            (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
-            (_, learnt) => {
-                // A router without a row of its own may look up the source's.
-                let mac = learnt.or(self.shared)?;
-                Some((mac, None))
-            }
-        }
+        // A router without a row of its own may look up the source's.
+        let learnt = self.before[ROUTER].or(self.shared);
+        let mac = self.static_binding.map(|row| row.mac).or(learnt)?;
+        Some((mac, self.static_binding))
     }
 
     /// Returns `true` if any probe reply had `mac` as its Ethernet source. A router with a virtual

@@ -32,7 +32,7 @@ pub struct Evidence<'a> {
     pub agent: Agent,
     /// The result of the probe.
     pub wire: OnWire,
-    /// The router's row in `Static_MAC_Binding`.
+    /// The router's row in `Static_MAC_Binding`, if the router uses it.
     pub static_binding: Option<StaticBinding>,
     /// `MAC_Binding` values before the probe, as `[router, source]`.
     pub before: [Option<Mac>; 2],
@@ -114,8 +114,6 @@ pub enum OnWire {
 pub struct StaticBinding {
     /// The MAC in the row.
     pub mac: Mac,
-    /// Whether the row overrides a learnt MAC (`override_dynamic_mac`).
-    pub overrides: bool,
     /// Whether neighsteer wrote the row.
     pub is_ours: bool,
 }

@@ -125,6 +125,9 @@ impl CheckedPath<'_> {
                 let hop = hop.filter(|hop| !is_disproved_by(hop));
                 hop.is_some_and(|hop| hop.mac.is_none_or(is_silent))
             }
+            Cause::StaticBinding => {
+                hop.is_some_and(|hop| !hop.has_replied) && lists_pod_network && !is_routed_by_host
+            }
             Cause::MacMoves => hop.is_some(),
             Cause::Flood => self.hops.iter().any(is_unresolved),
             Cause::RateLimit => {
@@ -150,7 +153,7 @@ impl CheckedPath<'_> {
             Cause::KernelTableFull => is_same_ip_family,
             // These are only notes, since the binding and FDB checks have more recent evidence.
             Cause::ForwardingTableFull => true,
-            Cause::OldMac => issue.subject.is(Scope::ThisNode),
+            Cause::OldMac | Cause::HostInterface => issue.subject.is(Scope::ThisNode),
             _ => false,
         };
 

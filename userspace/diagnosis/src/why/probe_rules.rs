@@ -58,6 +58,9 @@ pub enum Recipient {
 }
 
 impl KnownMacs {
+    /// Follows a router's name in [`Self::routers`] if the MAC is from a static binding.
+    pub const STATIC_SUFFIX: &str = " in Static_MAC_Binding";
+
     fn in_use(&self) -> BTreeSet<Mac> {
         let macs = self.routers.keys().copied();
         macs.chain(self.host).chain(self.redirect).collect()
@@ -138,6 +141,14 @@ impl KnownMacs {
                  traffic fails, have the address's holder announce it; {arping}"
             );
             Part::Wire.unknown(found, advice)
+        } else if self
+            .routers
+            .values()
+            .flatten()
+            .any(|name| name.ends_with(Self::STATIC_SUFFIX))
+        {
+            let advice = "no reply changes a static binding: `neighsteer bindings` prints the command that deletes it";
+            Part::Binding.failed(found, advice)
         } else if self.redirect.is_some() {
             Part::Wire.unknown(found, "a failover is under way: run this command again")
         } else {

@@ -27,6 +27,8 @@ pub struct Route {
     pub is_by_host: bool,
     /// The packet's source address after SNAT on the gateway router, if known.
     pub source: Option<IpAddr>,
+    /// A pod's address that leaves the gateway router as it is, because no SNAT rule covers it.
+    pub without_snat: Option<IpAddr>,
 }
 
 /// Checks the route to `address`. `pod` holds the sending pod's addresses, or is empty to check the
@@ -195,7 +197,11 @@ pub fn check_route(
             .found
             .push_str("; a pod with an external gateway is checked only if you pass its name");
     }
+    let needs_snat = !is_by_host && !neighbors.is_empty();
     Route {
+        without_snat: northbound
+            .source_without_snat(router, pod, address)
+            .filter(|_| needs_snat),
         check,
         neighbors,
         is_by_host,

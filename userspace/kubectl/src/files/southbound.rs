@@ -1,16 +1,14 @@
 //! Extracts bridge names from a southbound database snapshot and finds the addresses for which
 //! routers have conflicting MACs ("disputes"). This module does no I/O.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_common::ids::Mac;
 use neighsteer_diagnosis::node_checks::Meters;
-use neighsteer_ovn::model::constants::is_external_port;
+use neighsteer_ovn::{
+    mirroring::statics::{self, StaticRow},
+    model::constants::is_external_port,
+};
 use neighsteer_ovsdb::{
     snapshot::Snapshot,
     value::Row,
@@ -72,11 +70,10 @@ pub(crate) struct Binding {
 /// Returns the tables and columns to read from the database file.
 pub(super) fn request() -> MonitorRequest {
     let dynamic = TableRequest::new("MAC_Binding", ["logical_port", "ip", "mac"]);
-    let static_columns = ["logical_port", "ip", "override_dynamic_mac"];
     MonitorRequest::new()
         .table(TableRequest::new("Chassis", ["name", "other_config"]))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]))
-        .table(TableRequest::new("Static_MAC_Binding", static_columns))
+        .table(TableRequest::new(statics::TABLE, statics::COLUMNS))
         .table(dynamic.optional_column("timestamp"))
 }
 
@@ -144,7 +141,8 @@ fn has_conflicting_macs(rows: &[Binding]) -> bool {
         .is_some_and(|first| rows.iter().any(|row| row.mac != first.mac))
 }
 
-/// Groups `MAC_Binding` rows by node and address, skipping any that a static binding overrides.
+/// Groups the MACs that the routers use by node and address. An address that no router of a node
+/// has learnt is left out.
 fn bindings_by_address(
     snapshot: &Snapshot,
     names: &mut Interner,
@@ -155,23 +153,32 @@ fn bindings_by_address(
         let address = row.string("ip").ok()?.parse().ok()?;
         Some((port?, address))
     };
-    let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
-    let overridden: BTreeSet<_> = rows("Static_MAC_Binding")
-        .filter(overrides)
-        .filter_map(port_and_address)
-        .collect();
-
-    let mut addresses = BTreeMap::<_, Vec<_>>::new();
+    let mut learnt = BTreeMap::new();
     for row in rows("MAC_Binding") {
-        let key = port_and_address(row).filter(|key| !overridden.contains(key));
         let mac = row.string("mac").ok().and_then(|mac| mac.parse().ok());
-        if let Some((port, address)) = key
-            && port.contains("rtoe-GR_")
-            && let Some(mac) = mac
-            && let Some((name_prefix, node)) = names.split_port(&port)
+        if let Some((key, mac)) = port_and_address(row).zip(mac) {
+            learnt.insert(key, (mac, row.integer("timestamp").unwrap_or(0)));
+        }
+    }
+    let mut in_use = learnt.clone();
+    for (uuid, row) in snapshot.rows(statics::TABLE) {
+        if let Ok(row) = StaticRow::parse(uuid, row)
+            && let Some(key) = row.ip.map(|ip| (Arc::clone(&row.port), ip))
+            && let Some(mac) = row.mac_in_use(learnt.get(&key).map(|(mac, _)| *mac))
         {
-            let written_at_ms = row.integer("timestamp").unwrap_or(0);
-            let bindings = addresses.entry((names.intern(node), address)).or_default();
+            in_use.insert(key, (mac, 0));
+        }
+    }
+
+    let mut addresses = BTreeMap::<_, (bool, Vec<_>)>::new();
+    for (key, (mac, written_at_ms)) in in_use {
+        let (port, address) = &key;
+        if port.contains("rtoe-GR_")
+            && let Some((name_prefix, node)) = names.split_port(port)
+        {
+            let (is_learnt, bindings) =
+                addresses.entry((names.intern(node), *address)).or_default();
+            *is_learnt |= learnt.contains_key(&key);
             bindings.push(Binding {
                 name_prefix,
                 mac,
@@ -179,8 +186,10 @@ fn bindings_by_address(
             });
         }
     }
+    addresses.retain(|_, (is_learnt, _)| *is_learnt);
+
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
-    for ((node, address), bindings) in addresses {
+    for ((node, address), (_, bindings)) in addresses {
         nodes
             .entry(node.to_string())
             .or_default()

@@ -77,19 +77,16 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
 }
 
 #[test]
-fn learnt_mac_wins_unless_static_binding_overrides() {
-    for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
-        let checks = run_checks(|evidence| {
-            evidence.before = [Some(CURRENT_MAC); 2];
-            evidence.after = [Some(CURRENT_MAC); 2];
-            evidence.static_binding = Some(StaticBinding {
-                mac: STALE_MAC,
-                overrides,
-                is_ours: false,
-            });
+fn static_binding_in_use_counts_instead_of_the_learnt_mac() {
+    let checks = run_checks(|evidence| {
+        evidence.before = [Some(CURRENT_MAC); 2];
+        evidence.after = [Some(CURRENT_MAC); 2];
+        evidence.static_binding = Some(StaticBinding {
+            mac: STALE_MAC,
+            is_ours: false,
         });
-        assert_eq!(verdict(&checks), expected, "{checks:?}");
-    }
+    });
+    assert_eq!(verdict(&checks), Outcome::Wrong, "{checks:?}");
 }
 
 /// The "manager" is ovnkube-node, whose own flows flood replies even on a healthy bridge.

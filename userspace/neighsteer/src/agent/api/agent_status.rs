@@ -126,6 +126,9 @@ pub(crate) struct AgentStatus {
     pub(crate) node_advice: BTreeMap<String, String>,
     /// The open incidents.
     pub(crate) incidents: Vec<Incident>,
+    /// Whether incidents were open before a restart or a reload, and may yet be found again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) not_judged: bool,
     /// An error message for each bridge whose flows and ports could not be checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) not_checked: BTreeMap<Arc<str>, String>,
@@ -278,6 +281,13 @@ impl AgentStatus {
     /// Returns why the agent's verdict rules out healing alone on `bridge`.
     pub(crate) fn no_evidence(&self, bridge: &str) -> Option<NoEvidence> {
         self.need.as_ref()?.get(bridge)?.no_evidence
+    }
+
+    /// Whether the agent wants no flows on `bridge`: it observes, is paused, or leaves the bridge
+    /// to another program.
+    pub(crate) fn leaves_alone(&self, bridge: &str) -> bool {
+        let mut bridges = self.steering.iter();
+        !self.should_steer() || bridges.any(|it| *it.bridge == *bridge && it.standing_down)
     }
 
     /// Whether the steering gate is on and the agent is not paused.

@@ -13,7 +13,7 @@ use super::{
 use crate::agent::{healing, mode::NodeMode};
 
 /// The causes of the alert `NeighsteerNodeAtRisk`.
-const CRITICAL_CAUSES: [Cause; 12] = [
+const CRITICAL_CAUSES: [Cause; 14] = [
     Cause::NodeAddressTaken,
     Cause::LookupLimit,
     Cause::OldMac,
@@ -26,6 +26,8 @@ const CRITICAL_CAUSES: [Cause; 12] = [
     Cause::FramesDropped,
     Cause::NoFlood,
     Cause::NotMirrored,
+    Cause::StaticBinding,
+    Cause::HostInterface,
 ];
 
 /// The causes of the alert `NeighsteerNextHopFails`.

@@ -123,6 +123,10 @@ pub(super) fn agent_problems(status: &AgentStatus) -> Vec<Problem> {
     if let Some(nodes) = &status.nodes {
         problems.extend(node_problems(nodes, &status.node_advice));
     }
+    if status.not_judged {
+        let message = "the agent has not judged the node yet, and incidents were open before its restart or reload";
+        problems.push(Problem::new(message).with_advice("run this command again in half a minute"));
+    }
     for (bridge, message) in &status.not_checked {
         problems.push(Problem::new(format!("bridge {bridge}: {message}")));
     }

@@ -161,6 +161,7 @@ impl Driver {
                 .into_values()
                 .filter(|note| note.contains(Fault::STARTUP_ADVICE))
                 .collect(),
+            not_judged: self.monitor.earlier_incidents.are_pending(),
             not_checked: self.monitor.unchecked_bridges(),
             ..status
         }

@@ -20,7 +20,7 @@ use neighsteer_ovn::{
 };
 
 use super::{
-    AgentView, NeighbourMonitor, bindings, frame_log::LoggedEvent, southbound::Southbound,
+    AgentView, NeighbourMonitor, bindings, frame_log::LoggedEvent, row_reader::Southbound,
 };
 
 /// How long healing may keep a finding from opening an incident. This covers a repair, and the time

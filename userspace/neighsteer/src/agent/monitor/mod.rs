@@ -4,6 +4,7 @@
 mod bridge;
 mod counters;
 pub(crate) mod daemons;
+pub(crate) mod earlier_incidents;
 mod entries;
 mod findings;
 mod flow_check;
@@ -17,9 +18,9 @@ pub(crate) mod node_checks;
 mod not_seen;
 mod poller;
 pub(crate) mod resubmits;
+mod row_reader;
 mod samples;
 mod services;
-mod southbound;
 pub(crate) mod switch;
 
 use std::{
@@ -32,7 +33,7 @@ use neighsteer_common::ids::Mac;
 use neighsteer_datapath::hook::Hook;
 use neighsteer_diagnosis::{
     audit::PortNames,
-    evidence::{Bindings, VlanAddress},
+    evidence::{Bindings, StaticTable, VlanAddress},
     incidents::{AgentMode, Evidence, Incident, Incidents, Inspection, MeterHistory, Unrepaired},
     node_checks::{Budget, Daemon, Read, Urgency, not_mirrored},
 };
@@ -51,12 +52,13 @@ use neighsteer_ovsdb::{pending::Event, remote::Remote, tls::TlsFiles};
 pub(crate) use self::incident_log::node_event;
 use self::{
     bridge::{Bridge, Rates},
+    earlier_incidents::EarlierIncidents,
     frame_log::EventLog,
     incident_log::IncidentLog,
     node_checks::NodeChecks,
     poller::Poller,
     resubmits::MissedRouters,
-    southbound::Southbound,
+    row_reader::{RowReader, Southbound},
     switch::{DropTotals, SwitchStats},
 };
 pub(crate) use self::{counters::Reading, poller::PollResult};
@@ -103,6 +105,7 @@ pub(super) struct Update {
 enum Pending {
     Poll(PollResult),
     Southbound(Event),
+    Statics(Event),
 }
 
 /// Tracks neighbours and incidents across all bridges.
@@ -117,6 +120,9 @@ pub(crate) struct NeighbourMonitor {
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any
     /// group is not steered.
     southbound: Option<Southbound>,
+    /// Reads the static bindings, whoever wrote them, from the first poll on.
+    statics: Option<RowReader<StaticTable>>,
+    northbound_remotes: Vec<Remote>,
     tls: Option<TlsFiles>,
     /// Where the eBPF programs attach. Only at tc do they see outgoing frames.
     hook: Option<Hook>,
@@ -143,6 +149,7 @@ pub(crate) struct NeighbourMonitor {
     pub(super) visibility: BTreeMap<Arc<str>, Visibility>,
     held_findings: healing::HeldFindings,
     pub(super) incidents: Incidents,
+    pub(super) earlier_incidents: EarlierIncidents,
     log: IncidentLog,
     events: EventLog,
     /// Per-bridge ARP and NDP frame rates for the last hour.
@@ -161,6 +168,8 @@ impl NeighbourMonitor {
             budget: Budget::default(),
             pending: None,
             southbound: None,
+            statics: None,
+            northbound_remotes: config.connection.northbound.clone(),
             tls: config.connection.tls.clone(),
             hook: config.hook,
             drop_totals: None,
@@ -176,6 +185,7 @@ impl NeighbourMonitor {
             visibility: BTreeMap::new(),
             held_findings: healing::HeldFindings::default(),
             incidents: Incidents::default(),
+            earlier_incidents: EarlierIncidents::read(&config.state_directory, now),
             log: IncidentLog::default(),
             events: EventLog::default(),
             rates: BTreeMap::new(),
@@ -188,6 +198,7 @@ impl NeighbourMonitor {
             self.pending = Some(tokio::select! {
                 result = self.poller.next() => Pending::Poll(result),
                 event = or_pending(self.southbound.as_mut().map(Southbound::next)) => Pending::Southbound(event),
+                event = or_pending(self.statics.as_mut().map(RowReader::next)) => Pending::Statics(event),
             });
         }
     }
@@ -208,6 +219,7 @@ impl NeighbourMonitor {
                 self.start_reads(agent.topology, rows, bridge_mode);
                 self.update_next_hops(agent, routing);
                 self.update_binding_monitor(agent.topology, southbound_remotes);
+                self.update_static_monitor(agent.topology);
                 self.node_checks
                     .poll_daemons(southbound_remotes, &mut self.budget);
                 self.check_rows(agent, rows, routing);
@@ -215,12 +227,20 @@ impl NeighbourMonitor {
             Some(Pending::Poll(PollResult::Reading(counters))) => {
                 update.has_new_counters = true;
                 update.incidents = self.apply_counters(counters, agent, read_path);
+                let has_open_incidents = self.incidents.open().next().is_some();
+                self.earlier_incidents
+                    .update(has_open_incidents, self.clock.now().at);
             }
             // `Tables` carries everything read from the switch: FDBs, meters and service addresses.
             Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),
             Some(Pending::Southbound(event)) => {
                 if let Some(southbound) = &mut self.southbound {
                     southbound.apply(event, self.clock.now().at);
+                }
+            }
+            Some(Pending::Statics(event)) => {
+                if let Some(statics) = &mut self.statics {
+                    statics.apply(event, self.clock.now().at);
                 }
             }
             None => {}
@@ -303,7 +323,8 @@ impl NeighbourMonitor {
             let node_ips = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
             not_mirrored(
                 group,
-                bindings(group, agent, self.southbound.as_ref())?,
+                bindings(group, agent, self.southbound.as_ref())?
+                    .with_statics(self.statics.as_ref().and_then(RowReader::table), group),
                 routing,
                 node_ips.copied(),
             )
@@ -359,6 +380,16 @@ impl NeighbourMonitor {
         let connect = || Southbound::connect(remotes, self.tls.as_ref());
         let southbound = self.southbound.get_or_insert_with(connect);
         southbound.set_groups(&groups, remotes, self.clock.now().at);
+    }
+
+    fn update_static_monitor(&mut self, topology: &Topology) {
+        let (remotes, now) = (&self.northbound_remotes, self.clock.now().at);
+        let connect = || RowReader::connect(remotes, self.tls.as_ref());
+        let statics = self.statics.get_or_insert_with(connect);
+        let groups: Vec<_> = topology.groups.iter().collect();
+        let next_hops = groups.iter().flat_map(|group| group.on_link.next_hops());
+        statics.watch_addresses(next_hops.collect(), now);
+        statics.set_groups(&groups, remotes, now);
     }
 
     pub(crate) fn set_missed_routers(&mut self, missed: MissedRouters) {
@@ -463,9 +494,10 @@ impl NeighbourMonitor {
                     &bridge.kernel_neighbours,
                 )
             };
+            let statics = self.statics.as_ref().and_then(RowReader::table);
             Some(Inspection {
                 bindings: bindings(group, agent, self.southbound.as_ref())
-                    .map(|rows| rows.with_redirects(redirects)),
+                    .map(|rows| rows.with_redirects(redirects).with_statics(statics, group)),
                 requests: bridge.requests.as_ref(),
                 attempts: &bridge.attempts,
                 mode: bridge.mode,

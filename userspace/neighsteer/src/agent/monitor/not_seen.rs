@@ -56,8 +56,17 @@ impl NeighbourMonitor {
             .unchecked
             .messages(&self.incidents)
             .map(|(bridge, _, message)| (bridge, message));
+        let unjudged = self
+            .bridges
+            .keys()
+            .filter(|_| self.earlier_incidents.are_pending());
+        let unjudged = unjudged.map(|bridge| (bridge, "not checked yet: the incidents that were open before the agent's restart or reload".to_owned()));
         let mut messages = BTreeMap::<Arc<str>, String>::new();
-        for (bridge, message) in blind_spots.chain(failures).chain(startup_faults) {
+        for (bridge, message) in blind_spots
+            .chain(failures)
+            .chain(startup_faults)
+            .chain(unjudged)
+        {
             let text = messages.entry(Arc::clone(bridge)).or_default();
             if !text.is_empty() {
                 text.push_str("; ");

@@ -47,8 +47,7 @@ impl Entry {
     }
 
     /// Whether answers have long been owed, although the next hop works. One new peer may only be
-    /// behind a firewall, so it takes several, traffic that has just worked, or a failed repair of
-    /// an address that has never got an answer.
+    /// behind a firewall, so it takes several, traffic that has just worked, or a failed repair.
     fn lacks_answers(
         &mut self,
         neighbours: &NeighbourTable,
@@ -63,14 +62,13 @@ impl Entry {
                 .is_some_and(|(hop, mac)| !neighbours.has_failed(hop, mac));
         let worked_at = egress_traffic(self.ip, node).answered_at;
         let has_worked = |until: Millis| worked_at.is_some_and(|at| until.since(at) < MAX_PAUSE_MS);
-        let has_repair_failed = worked_at.is_none() && self.silence.was_announced;
         let silence = &mut self.silence;
         silence.path_works_since = path_works.then(|| silence.path_works_since.unwrap_or(now));
         let times = silence.first_peer_silent_at.zip(silence.path_works_since);
         times
             .zip(node.peers(self.ip))
             .is_some_and(|((first_at, works_since), peers)| {
-                (peers.fell_silent_at > first_at || has_worked(first_at) || has_repair_failed)
+                (peers.fell_silent_at > first_at || has_worked(first_at) || silence.was_announced)
                     && peers.awaited_at.since(first_at.max(works_since)) >= MIN_OUTAGE_MS
             })
     }
@@ -102,19 +100,15 @@ impl Entry {
             }
         };
         let is_used = node.is_egress_ip(self.ip);
-        // The state of `lacks_answers` must follow each reading.
-        let lacks_answers = self.lacks_answers(neighbours, node, now)
-            && is_used
-            && (is_unconfirmed || self.is_assigned_here() && awaits_answers);
-        (is_unconfirmed || lacks_answers || is_proven || other_mac.is_some()).then(|| {
-            ForeignSource {
-                address: self.ip,
-                assignment: self.silence.assignment.clone().unwrap_or_default(),
-                other_mac,
-                is_fault: is_used && is_proven && traffic.sent_at.since(since) >= HANDOVER_MS,
-                lacks_answers,
-                peers: self.silence.peers.clone(),
-            }
+        let is_silent = is_unconfirmed || (self.is_assigned_here() && awaits_answers);
+        let lacks_answers = self.lacks_answers(neighbours, node, now) && is_used && is_silent;
+        (is_silent || is_proven || other_mac.is_some()).then(|| ForeignSource {
+            address: self.ip,
+            assignment: self.silence.assignment.clone().unwrap_or_default(),
+            other_mac,
+            is_fault: is_used && is_proven && traffic.sent_at.since(since) >= HANDOVER_MS,
+            lacks_answers,
+            peers: self.silence.peers.clone(),
         })
     }
 }

@@ -50,6 +50,14 @@ impl StaticRow {
         })
     }
 
+    /// Returns the row's MAC if the router uses it. `learnt` is the MAC in the router's own
+    /// `MAC_Binding` row: the shared lookup serves only a router that has neither row.
+    #[must_use]
+    pub fn mac_in_use(&self, learnt: Option<Mac>) -> Option<Mac> {
+        self.mac
+            .filter(|_| self.override_dynamic_mac || learnt.is_none())
+    }
+
     /// Returns an `ovn-nbctl` command that an operator can run to delete this row.
     #[must_use]
     pub fn removal_command(&self) -> String {

@@ -68,11 +68,7 @@ fn next_hop_that_forwards_nothing_keeps_its_incident_which_names_an_unconfirmed_
             });
             assert_eq!(incident.cause, Cause::SilentHost);
             assert_eq!(incident.subject.address(), Some(ip(IPV4.gateway)));
-            assert!(
-                incident
-                    .advice
-                    .contains("172.18.0.60, which may not be its own")
-            );
+            assert!(incident.advice.contains("this node sends from 172.18.0.60"));
         }
     }
 }

@@ -32,7 +32,10 @@ pub(crate) use report::{BindingsReport, FollowerBindings};
 use tokio::time::sleep;
 pub use watch::Watch;
 
-use self::{not_mirrored::MirrorExclusions, report::Difference};
+use self::{
+    not_mirrored::MirrorExclusions,
+    report::{Difference, WrongStaticRow},
+};
 use super::audit::select_groups;
 use crate::{
     agent::api::{agent_status::AgentStatus, socket::Command},
@@ -53,6 +56,16 @@ struct DifferingRow {
     port: String,
     ip: IpAddr,
     state: RowState,
+}
+
+impl From<&WrongStaticRow> for DifferingRow {
+    fn from(row: &WrongStaticRow) -> Self {
+        Self {
+            port: row.port.clone(),
+            ip: row.ip,
+            state: RowState::Wrong,
+        }
+    }
 }
 
 impl DifferingRow {
@@ -186,6 +199,15 @@ async fn rows_with_valid_other_mac(
                 valid_bindings.extend(current_macs.iter().map(|mac| (entry.address, Some(*mac))));
             }
         }
+        // A static binding may differ from the ARP replies on purpose.
+        for row in &report.wrong_static_rows {
+            let is_serving =
+                |it: &Neighbor| it.address == row.ip && it.record.serving.contains(&row.mac);
+            if entries.iter().any(is_serving) {
+                valid_rows.insert(DifferingRow::from(row));
+            }
+        }
+
         let has_valid_mac = |row: &&Difference| {
             row.state == RowState::Wrong && valid_bindings.contains(&(row.ip, row.mac))
         };
@@ -199,6 +221,7 @@ async fn rows_with_valid_other_mac(
 
 /// Returns every follower row that differs from the source.
 fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
+    let statics = reports.iter().flat_map(|report| &report.wrong_static_rows);
     reports
         .iter()
         .flat_map(|report| &report.followers)
@@ -208,6 +231,7 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
                 .iter()
                 .map(|row| DifferingRow::new(follower, row))
         })
+        .chain(statics.map(DifferingRow::from))
         .collect()
 }
 
@@ -253,6 +277,15 @@ async fn read_reports(
         .binding_rows(&model, members_by_bridge.values())
         .await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
+    let routers = groups.iter().flat_map(|group| group.routers());
+    let statics = match data
+        .static_rows(&model, routers.map(|it| &it.external_port))
+        .await
+    {
+        // A bundle leaves the static bindings out if there are too many.
+        Err(_) if data.bundle().is_some() => Vec::new(),
+        statics => statics?,
+    };
     let now = data.now();
     let reports = groups.into_iter().filter_map(|group| {
         let bridge = &*group.bridge;
@@ -269,6 +302,7 @@ async fn read_reports(
             bridge,
             members,
             &rows,
+            &statics,
             &others,
             &exclusions.settings(bridge),
             now,

@@ -4,13 +4,17 @@
 //! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
 //! are mirrored to the other routers, the *followers*.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use neighsteer_common::ids::Mac;
 use neighsteer_ovn::{
     base::time::Now,
-    mirroring::mirror::{
-        BindingRow, GroupMembers, RowComparison, RowState, Settings, Skip, compare_rows,
+    mirroring::{
+        mirror::{BindingRow, GroupMembers, RowComparison, RowState, Settings, Skip, compare_rows},
+        statics::{Owner, StaticRow},
     },
 };
 use serde::Serialize;
@@ -122,6 +126,17 @@ pub(super) struct RowFromOtherBridge {
     pub(super) bridge: String,
 }
 
+/// A `Static_MAC_Binding` row that a router uses, and whose MAC is not the one that the source has
+/// learnt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct WrongStaticRow {
+    pub(super) port: String,
+    pub(super) ip: IpAddr,
+    pub(super) mac: Mac,
+    /// The command that deletes the row.
+    pub(super) command: String,
+}
+
 /// One follower's `MAC_Binding` rows, compared with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FollowerBindings {
@@ -155,6 +170,9 @@ pub struct BindingsReport {
     /// their rows are reported as missing.
     #[serde(rename = "left_out")]
     pub(super) over_limit: u64,
+    /// The static bindings that are among the `wrong` rows of `total`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) wrong_static_rows: Vec<WrongStaticRow>,
 }
 
 /// Compares each follower's rows against the source. Rows for unrelated ports are ignored.
@@ -173,6 +191,7 @@ pub fn report(
     bridge: &str,
     members: &GroupMembers,
     rows: &[&BindingRow],
+    statics: &[StaticRow],
     others: &OtherSources<'_>,
     settings: &Settings,
     now: Now,
@@ -205,16 +224,33 @@ pub fn report(
     }
 
     // Count each copy's state in total, by neighbour and by follower.
-    for compared in compare_rows(rows, members, settings, now) {
+    let mut statics = statics_in_use(statics, rows, members);
+    let wrong_static_rows = wrong_static_rows(&statics, &bindings);
+    for mut compared in compare_rows(rows, members, settings, now) {
+        let static_row = statics.remove(&(&*compared.follower.port, compared.ip));
+        if let Some(row) = static_row {
+            compared.state = if row.mac == Some(compared.mac) {
+                RowState::Right
+            } else {
+                RowState::Wrong
+            };
+        }
         total.count(compared.state);
         if let Some(binding) = bindings.get_mut(&compared.ip) {
             binding.followers.count(compared.state);
         }
         if let Some(follower) = followers.get_mut(&*compared.follower.port) {
             follower.rows.count(compared.state);
-            follower.differences.extend(difference(&compared, now));
+            let difference = difference(&compared, now).map(|difference| Difference {
+                mac: static_row.map_or(difference.mac, |row| row.mac),
+                ..difference
+            });
+            follower.differences.extend(difference);
         }
     }
+    // The source's rows and those for nodes were not compared above.
+    let is_uncounted = |row: &&WrongStaticRow| statics.contains_key(&(&*row.port, row.ip));
+    total.wrong += wrong_static_rows.iter().filter(is_uncounted).count();
     for follower in followers.values_mut() {
         follower.learned_elsewhere.sort_by_key(|row| row.ip);
     }
@@ -236,7 +272,53 @@ pub fn report(
         followers: followers.into_values().collect(),
         total,
         over_limit: 0,
+        wrong_static_rows,
     }
+}
+
+/// Returns the static bindings that the routers use, by port and address.
+fn statics_in_use<'a>(
+    statics: &'a [StaticRow],
+    rows: &[&BindingRow],
+    members: &GroupMembers,
+) -> BTreeMap<(&'a str, IpAddr), &'a StaticRow> {
+    let routers = members.source.iter().chain(&members.followers);
+    let ports: BTreeSet<_> = routers.map(|router| &router.port).collect();
+    let learnt: BTreeMap<_, _> = rows
+        .iter()
+        .filter_map(|row| Some(((&*row.port, row.ip), row.mac?)))
+        .collect();
+    statics
+        .iter()
+        .filter(|row| ports.contains(&row.port))
+        .filter_map(|row| {
+            let key = (&*row.port, row.ip?);
+            row.mac_in_use(learnt.get(&key).copied())?;
+            Some((key, row))
+        })
+        .collect()
+}
+
+/// Leaves out the agent's own rows for nodes: those follow the Node objects, and not the source.
+fn wrong_static_rows(
+    statics: &BTreeMap<(&str, IpAddr), &StaticRow>,
+    source: &BTreeMap<IpAddr, SourceBinding>,
+) -> Vec<WrongStaticRow> {
+    let wrong = statics.iter().filter_map(|(&(port, ip), row)| {
+        let binding = source.get(&ip)?;
+        let is_left_out = binding.node && row.owner != Owner::Foreign
+            || binding.skip_reason.is_some() && !binding.node;
+        let mac = row
+            .mac
+            .filter(|mac| binding.mac != Some(*mac) && !is_left_out)?;
+        Some(WrongStaticRow {
+            port: port.to_owned(),
+            ip,
+            mac,
+            command: row.removal_command(),
+        })
+    });
+    wrong.collect()
 }
 
 /// Indexes the source's rows by address. If several rows parse to the same address, the newest one

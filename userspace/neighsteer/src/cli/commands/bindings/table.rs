@@ -58,6 +58,19 @@ fn print_bridge(
              resolve them on demand (--mirror-neighbours)"
         )?;
     }
+    for row in report.wrong_static_rows.iter().take(MAX_LISTED) {
+        writeln!(
+            output,
+            "bridge {bridge}: {} uses a Static_MAC_Binding with {} for {}; `{}` deletes it",
+            row.port, row.mac, row.ip, row.command
+        )?;
+    }
+    if let more @ 1.. = report.wrong_static_rows.len().saturating_sub(MAX_LISTED) {
+        writeln!(
+            output,
+            "bridge {bridge}: `--output json` lists these and {more} more"
+        )?;
+    }
     print_neighbours(report, output)?;
     print_followers(report, list_all, output)
 }

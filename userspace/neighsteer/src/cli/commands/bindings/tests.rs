@@ -107,6 +107,7 @@ fn report_for_rows(
         "breth0",
         members,
         &rows,
+        &[],
         &others,
         &neighsteer_ovn::mirroring::mirror::Settings::default(),
         now,

@@ -21,6 +21,7 @@ use crate::{
     agent::{
         bindings::{scan_limits, shared_lookup::installed::FlowsAndMeters},
         mode::NodeMode,
+        monitor::earlier_incidents,
         process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
         steering::reconcile::{Bridge, Purpose},
@@ -144,6 +145,9 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             let result = state.set_paused(false);
             report.ok_or_record(result).is_some()
         };
+    }
+    if !args.dry_run {
+        earlier_incidents::forget(&args.state.state_dir);
     }
     let (Some(state), Some(model)) = (state, model) else {
         return delete_flows_and_meters_only(&switch, report).await;

@@ -23,7 +23,14 @@ use serde::Serialize;
 use self::shared_lookup::LookupFlows;
 use super::audit::select_groups;
 use crate::{
-    agent::{errors::format_error_chain, monitor::switch::integration_bridge},
+    agent::{
+        api::{
+            agent_status::AgentStatus,
+            socket::{Command, request_as},
+        },
+        errors::format_error_chain,
+        monitor::switch::integration_bridge,
+    },
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
@@ -51,12 +58,13 @@ pub(crate) struct FlowsArgs {
     /// bridges that ovnkube-node does not manage
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
-    /// Compare with the installed flows. Missing flows are marked with +, and unwanted ones with -.
+    /// Compare with the installed flows. If the running agent does not steer a bridge, no flows
+    /// are desired there. Missing flows are marked with +, and unwanted ones with -.
     /// Another program's flow is marked with ! if it has the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
     #[command(flatten)]
-    _state: StateArgs,
+    state: StateArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -85,12 +93,27 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     let connection = args.connection.parse(crate::cli::databases::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let switch = Switch::new(&connection.ovs_run_directory);
+    // A diff is against what the running agent wants, and without an agent against steering.
+    let status = if args.diff {
+        request_as::<AgentStatus>(&args.state.state_dir, Command::Status)
+            .await
+            .ok()
+    } else {
+        None
+    };
+    let is_wanted = |bridge: &str| status.as_ref().is_none_or(|it| !it.leaves_alone(bridge));
     if args.bridge.as_deref() == Some(&*integration_bridge(model.rows())) {
-        return shared_lookup::show(&switch, &model, args.diff, output).await;
+        let mut groups = select_groups(model.topology(), None)?;
+        groups.retain(|group| is_wanted(&group.bridge));
+        return shared_lookup::show(&switch, &model, &groups, args.diff, output).await;
     }
     let groups = select_groups(model.topology(), args.bridge.as_deref())?;
     let dump_flows = async |bridge: &str| switch.dump_flows(bridge, None).await;
     let mut bridges = plan_bridges(&groups, args.flows, args.diff, dump_flows).await?;
+    for entry in bridges.iter_mut().filter(|entry| !is_wanted(&entry.bridge)) {
+        entry.flows.clear();
+        entry.changes = Some(diff(&[], &entry.installed));
+    }
     if args.bridge.is_none() && !args.diff {
         for (entry, group) in bridges.iter_mut().zip(groups) {
             match LookupFlows::planned(&switch, &model, &[group]).await {
@@ -169,6 +192,12 @@ fn print(entry: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
             None => Ok(()),
         };
     };
+    if changes.is_empty() && flows.is_empty() {
+        return writeln!(
+            output,
+            "# bridge {bridge}: no difference; the agent does not steer it, and has no flows there"
+        );
+    }
     if changes.is_empty() && changes.foreign.is_empty() {
         return writeln!(
             output,

@@ -18,10 +18,7 @@ use crate::{
         bindings::shared_lookup::installed::FlowsAndMeters, model::Model,
         monitor::switch::integration_bridge,
     },
-    cli::{
-        commands::audit::select_groups,
-        output::{Finding, print::Output},
-    },
+    cli::output::{Finding, print::Output},
 };
 
 /// The flows and meters that the shared lookup should have.
@@ -92,11 +89,12 @@ impl LookupFlows {
 pub(super) async fn show(
     switch: &Switch,
     model: &Model,
+    groups: &[&BridgeGroup],
     show_diff: bool,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let bridge = integration_bridge(model.rows());
-    let mut planned = plan(switch, model, &select_groups(model.topology(), None)?).await?;
+    let mut planned = plan(switch, model, groups).await?;
     let mut changes = None;
     if show_diff {
         let installed = FlowsAndMeters::installed(switch, &bridge).await?;

@@ -17,7 +17,13 @@ use neighsteer_ovn::model::topology::BridgeGroup;
 use self::{frame::FrameArgs, report::Report};
 use super::audit::select_groups;
 use crate::{
-    agent::monitor::resubmits::{observe, trace_deliveries},
+    agent::{
+        api::{
+            agent_status::AgentStatus,
+            socket::{Command, request_as},
+        },
+        monitor::resubmits::{observe, trace_deliveries},
+    },
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         capture::read::hex,
@@ -47,7 +53,7 @@ pub(crate) struct TraceArgs {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    _state: StateArgs,
+    state: StateArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -97,9 +103,17 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     };
     let datapath = DatapathPorts::parse(&control.call("dpif/show", &[]).await?);
 
+    // The classifier says what steering would do, which nobody expects of an observed bridge.
+    let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+    let is_observed =
+        !is_steered(&observed) && status.is_ok_and(|it| it.leaves_alone(&group.bridge));
+
     let mut has_disagreements = false;
     for (position, frame) in frames.iter().enumerate() {
-        let report = trace(group, &observed, in_port, frame, &datapath, &mut control).await?;
+        let mut report = trace(group, &observed, in_port, frame, &datapath, &mut control).await?;
+        if is_observed {
+            report.disagreements.clear();
+        }
         if !report.disagreements.is_empty() {
             has_disagreements = true;
         }
@@ -107,7 +121,11 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
             if position > 0 {
                 writeln!(output)?;
             }
-            report.print(args.all, output)
+            report.print(args.all, output)?;
+            if is_observed {
+                writeln!(output, "the agent does not steer this bridge, so the classifier's decision is only what steering would do")?;
+            }
+            Ok(())
         })?;
     }
     Ok(Finding::found_if(has_disagreements))

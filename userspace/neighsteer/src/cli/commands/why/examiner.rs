@@ -12,7 +12,9 @@ use neighsteer_contract::why::Outcome;
 use neighsteer_diagnosis::{
     audit::{FollowerNoFlood, PortNames},
     evidence::BindingTable,
-    why::{Check, Egress, Evidence, OnWire, Part, ReplyPath, StaticBinding, Steering, verdict},
+    why::{
+        Check, Egress, Evidence, OnWire, Part, ReplyPath, Route, StaticBinding, Steering, verdict,
+    },
 };
 use neighsteer_openflow::unixctl::FdbEntry;
 use neighsteer_ovn::{
@@ -93,20 +95,15 @@ impl<'a> Examiner<'a> {
         };
         let mac_rewrites =
             running::mac_rewrites(self.data_source, group, neighbour, self.query.address).await;
-        let static_binding = self.static_binding(neighbour).await?;
-        let effective_static_mac = static_binding
-            .filter(|row| row.overrides || learnt_mac.is_none())
-            .map(|row| row.mac);
-        let bound_mac = effective_static_mac.or(learnt_mac).or(shared_lookup_mac);
+        let static_binding = self.static_binding(neighbour, learnt_mac).await?;
+        let static_mac = static_binding.map(|row| row.mac);
+        let bound_mac = static_mac.or(learnt_mac).or(shared_lookup_mac);
 
         // Probe for the neighbour's real MAC, falling back to the router's bindings.
         let probe_result = self.probe_if_allowed(neighbour, bound_mac).await?;
         let wire = probe_result.wire.clone();
         let uplink_reply = probe_result.reply.clone();
-        let mac = wire
-            .mac(gateway)
-            .or(static_binding.map(|row| row.mac))
-            .or(bound_mac);
+        let mac = wire.mac(gateway).or(bound_mac);
 
         let fdb_after = self.fdb_entries().await?;
         let mut tracer = self.tracer().await?;
@@ -170,6 +167,32 @@ impl<'a> Examiner<'a> {
 
         self.wait_for_learning(&mut evidence).await?;
         Ok((probe_result, evidence.checks()))
+    }
+
+    /// Fails if packets leave with a pod's own address, unless the bridge has a flow that brings the
+    /// answers back. It has one for BGP, and for pods with an external gateway.
+    pub(super) async fn check_snat(&self, route: &Route) -> Option<Check> {
+        let source = route.without_snat?;
+        let found = format!(
+            "{} has no SNAT rule for {source}, so packets leave it with a pod's own address",
+            self.router.name
+        );
+        let flows = self.data_source.flows(&self.group.bridge).await.ok();
+        let mut remote = REMOTE_ADDRESSES.into_iter();
+        let remote = remote.find(|ip| ip.is_ipv4() == source.is_ipv4())?;
+        Some(
+            if flows.is_some_and(|flows| match_same_flows(&flows, source, remote)) {
+                Part::Route.failed(
+                    format!("{found}, and get no answer"),
+                    "see `ovn-nbctl lr-nat-list` for that router; ovnkube-controller writes the \
+                 rules, so read its log and restart it",
+                )
+            } else {
+                Part::Route.note(format!(
+                    "{found}; that is right only with BGP or an external gateway"
+                ))
+            },
+        )
     }
 
     /// Traces an outgoing packet, the neighbour's reply and, if needed, the router's request.
@@ -413,7 +436,7 @@ impl<'a> Examiner<'a> {
     pub(super) async fn has_binding(&self, neighbour: IpAddr) -> anyhow::Result<bool> {
         let [learnt, _source_router_mac] = self.learnt_macs(neighbour).await?;
         Ok(learnt.is_some()
-            || self.static_binding(neighbour).await?.is_some()
+            || self.static_binding(neighbour, learnt).await?.is_some()
             || self.shared_lookup_mac(neighbour).await.is_some())
     }
 
@@ -427,14 +450,18 @@ impl<'a> Examiner<'a> {
         running::shared_lookup_mac(&neighbours, self.group, self.router, neighbour)
     }
 
-    async fn static_binding(&self, neighbour: IpAddr) -> anyhow::Result<Option<StaticBinding>> {
+    /// The router's static binding, if it uses that although it has `learnt` a MAC.
+    async fn static_binding(
+        &self,
+        neighbour: IpAddr,
+        learnt: Option<Mac>,
+    ) -> anyhow::Result<Option<StaticBinding>> {
         let port = [&self.router.external_port].into_iter();
         let rows = self.data_source.static_rows(self.model, port).await?;
         let row = rows.iter().find(|row| row.ip == Some(neighbour));
         Ok(row.and_then(|row| {
             Some(StaticBinding {
-                mac: row.mac?,
-                overrides: row.override_dynamic_mac,
+                mac: row.mac_in_use(learnt)?,
                 is_ours: row.owner != Owner::Foreign,
             })
         }))

@@ -82,6 +82,10 @@ struct Report {
     verdict: Outcome,
     /// The checks up to the first failure, followed by active redirects and open incidents.
     steps: Vec<Check>,
+    /// Whether the host routes the packets, as in local gateway mode.
+    is_by_host: bool,
+    /// Whether the packets keep the pod's address.
+    lacks_snat: bool,
 }
 
 /// Checks the path to the address and returns [`Finding::Found`] if a check fails. Otherwise, an
@@ -171,13 +175,14 @@ async fn examine(query: &Query, source: &Source) -> anyhow::Result<(Report, Vec<
         router,
     };
 
-    let route = check_route(
+    let mut route = check_route(
         &northbound,
         (group, gateway),
         router,
         sender.addresses,
         address,
     );
+    host::follow_route(&examiner, &mut route);
     let snat_address = route.source;
     let mut steps = vec![route.check.clone()];
     if sender.has_other_networks {
@@ -194,18 +199,14 @@ async fn examine(query: &Query, source: &Source) -> anyhow::Result<(Report, Vec<
         steps.extend(egress_ips::probe(&examiner, address).await?);
     }
 
+    steps.extend(examiner.check_snat(&route).await);
+
     // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
     for &neighbour in &route.neighbors {
         let (probe, checks) = if route.is_by_host {
             // The host routes these packets, so the routers' bindings and flows don't matter.
-            let bound_mac = None;
-            let probe = examiner.probe_if_allowed(neighbour, bound_mac).await?;
-            let mut check = probe.wire.check(group, gateway, neighbour);
-            if check.part == Part::Binding {
-                check.outcome = Outcome::Unknown;
-            }
-            (probe, vec![check])
+            host::examine(&examiner, neighbour).await?
         } else {
             let (probe, mut checks) = examiner.examine(neighbour, snat_address).await?;
             node_checks::add_node_faults(&examiner, neighbour, &mut checks).await?;
@@ -271,6 +272,8 @@ async fn examine(query: &Query, source: &Source) -> anyhow::Result<(Report, Vec<
         address,
         verdict: verdict(&steps),
         steps,
+        is_by_host: route.is_by_host,
+        lacks_snat: route.without_snat.is_some(),
     };
     Ok((report, hops))
 }
@@ -303,23 +306,34 @@ impl Report {
                 writeln!(output, "{:<21}to do: {advice}", "")?;
             }
         }
-        let unasked = if hops.iter().any(|hop| hop.is_unicast_probe) {
-            ", nor is whether a second host has the address"
-        } else {
-            ""
+        let is_neighbour = hops.iter().all(|hop| hop.address == *address);
+        let (checked, beyond) = match (is_neighbour, self.is_by_host) {
+            (true, true) => (
+                format!("between the host and {address}"),
+                "that host's firewall and services are",
+            ),
+            (true, false) => (
+                format!("between {} and {address}", self.router),
+                "that host's firewall and services are",
+            ),
+            (false, _) => ("up to the next hop".to_owned(), "the path beyond it is"),
         };
+        let mut unchecked = vec!["network policies and egress firewalls"];
+        if self.is_by_host {
+            unchecked
+                .push("this host's forwarding, firewall and NAT, and a UDN's own routing table");
+        }
+        if self.lacks_snat {
+            unchecked.push("whether other hosts have a route back to the pod's own address");
+        }
+        if hops.iter().any(|hop| hop.is_unicast_probe) {
+            unchecked.push("whether a second host has the address");
+        }
         match self.verdict {
-            Outcome::Ok if hops.iter().all(|hop| hop.address == *address) => {
-                writeln!(
-                    output,
-                    "nothing is wrong between {} and {address}; that host's firewall and \
-                     services are not checked{unasked}",
-                    self.router
-                )
-            }
             Outcome::Ok => writeln!(
                 output,
-                "nothing is wrong up to the next hop; the path beyond it is not checked{unasked}"
+                "nothing is wrong {checked}; {beyond} not checked, and neither are: {}",
+                unchecked.join("; ")
             ),
             Outcome::Unknown => writeln!(
                 output,

@@ -90,6 +90,8 @@ pub(super) struct Replies {
     pub(super) claims: Vec<Claim>,
     /// The MACs of other hosts that have claimed the address meanwhile.
     pub(super) other_macs: BTreeSet<Mac>,
+    /// Whether the uplink's interfaces were watched, and have sent none of the requests.
+    pub(super) is_unsent: bool,
 }
 
 impl<'a> Prober<'a> {
@@ -157,6 +159,7 @@ impl<'a> Prober<'a> {
             mut claims,
             other_macs,
             tally,
+            is_unsent,
             ..
         } = session;
         // Frames that we did not prompt are announcements rather than replies.
@@ -179,7 +182,11 @@ impl<'a> Prober<'a> {
             other_repliers.pop_first();
             claims.retain(|claim| !other_repliers.contains(&claim.received.mac));
         }
-        Ok(Replies { claims, other_macs })
+        Ok(Replies {
+            claims,
+            other_macs,
+            is_unsent,
+        })
     }
 }
 
@@ -197,6 +204,7 @@ struct Session<'a> {
     /// The only MAC that is asked, or `None` for all hosts.
     recipient: Option<Mac>,
     other_macs: BTreeSet<Mac>,
+    is_unsent: bool,
     claims: Vec<Claim>,
     /// Counts the requests and replies, to detect a duplicate address.
     tally: ProbeReplies,
@@ -221,6 +229,7 @@ impl<'a> Session<'a> {
                 .chain(uplink.iter().copied())
                 .collect(),
             local_port,
+            is_unsent: !uplink.is_empty(),
             uplink,
             recipient,
             other_macs: BTreeSet::new(),
@@ -251,8 +260,14 @@ impl<'a> Session<'a> {
         let neighbour = self.prober.message.to;
         let is_uplink = self.uplink.contains(&port);
         if is_outgoing {
-            if is_uplink && is_own_broadcast(&frame, group, neighbour) {
-                self.tally.requests += 1;
+            if is_uplink && is_own_request(&frame, group, neighbour) {
+                self.is_unsent = false;
+                if frame
+                    .first_chunk()
+                    .is_some_and(|mac| Mac(*mac).is_multicast())
+                {
+                    self.tally.requests += 1;
+                }
             }
             return;
         }
@@ -321,14 +336,11 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Whether `frame` is an ARP request or NS for `neighbour` that this node sends to all hosts.
-fn is_own_broadcast(frame: &[u8], group: &BridgeGroup, neighbour: IpAddr) -> bool {
+/// Whether `frame` is an ARP request or NS for `neighbour` that this node sends.
+fn is_own_request(frame: &[u8], group: &BridgeGroup, neighbour: IpAddr) -> bool {
     let bytes = Bytes::from(frame);
     let source_mac = frame.get(6..12);
-    frame
-        .first_chunk()
-        .is_some_and(|mac| Mac(*mac).is_multicast())
-        && source_mac == Some(&group.bridge_mac.0)
+    source_mac == Some(&group.bridge_mac.0)
         && ParsedHeaders::parse(&bytes).target(&bytes) == Some(neighbour)
 }
 

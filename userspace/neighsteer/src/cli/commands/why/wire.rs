@@ -6,11 +6,11 @@
 use std::{collections::BTreeMap, io, net::IpAddr};
 
 use neighsteer_common::ids::Mac;
-use neighsteer_datapath::netlink;
+use neighsteer_datapath::{hook::Hook, netlink};
 use neighsteer_diagnosis::{
     audit::Fields,
     evidence::BindingTable,
-    why::{Check, KnownMacs, OnWire, Recipient},
+    why::{Check, KnownMacs, OnWire, Part, Recipient},
 };
 use neighsteer_openflow::ids::Port;
 use neighsteer_ovn::model::gateway::FrameKind;
@@ -21,7 +21,9 @@ use super::{
     running,
 };
 use crate::{
-    agent::{config::Connection, monitor::kernel::host_interface},
+    agent::{
+        config::Connection, ebpf::no_evidence::why_no_evidence, monitor::kernel::host_interface,
+    },
     cli::client::{live, source::Source},
 };
 
@@ -159,6 +161,17 @@ impl Examiner<'_> {
                 return not_probed(reason, "find the flow with `neighsteer trace`").await;
             }
 
+            // With DPDK or offload, frames can leave without the kernel seeing them.
+            let is_visible =
+                why_no_evidence(self.model.topology(), group, Some(Hook::Tc)).is_none();
+            if reaches_uplink && replies.is_unsent && is_visible {
+                let uplink = group.uplink_name();
+                let check = Part::Wire.failed(
+                    format!("the flows send the requests for {neighbour} to {uplink}, but none has left that interface"),
+                    format!("look for a rule on this node that drops them: `tc filter show dev {uplink} egress`, `nft list ruleset` and `bpftool net`"),
+                );
+                return Ok(OnWire::Unresolved { check, mac: None }.into());
+            }
             let Some(silent) = recipient.take() else {
                 break Vec::new();
             };
@@ -211,10 +224,11 @@ impl Examiner<'_> {
             let static_mac = static_rows
                 .iter()
                 .find(|row| row.port == router.external_port)
-                .filter(|row| row.override_dynamic_mac || learnt.is_none())
-                .and_then(|row| row.mac);
-            if let Some(mac) = static_mac.or(learnt) {
-                let table = static_mac.map_or("", |_| " in Static_MAC_Binding");
+                .and_then(|row| row.mac_in_use(learnt));
+            // No reply changes another router's static binding.
+            let is_unaffected = static_mac.is_some() && router.name != self.router.name;
+            if let Some(mac) = static_mac.or(learnt).filter(|_| !is_unaffected) {
+                let table = static_mac.map_or("", |_| KnownMacs::STATIC_SUFFIX);
                 let name = format!("{}{table}", router.name);
                 routers.entry(mac).or_default().push(name);
             }

@@ -142,6 +142,37 @@ impl Northbound {
             .find(|ip| ip.is_ipv4() == destination.is_ipv4())
     }
 
+    /// Returns a source address of the sender, if no SNAT rule of the gateway router covers any.
+    ///
+    /// The default network may have a rule for each pod. So without `pod_ips`, any pod of the
+    /// network counts, and a default network without pods needs no rule.
+    #[must_use]
+    pub fn source_without_snat(
+        &self,
+        gateway: &GatewayRouter,
+        pod_ips: &[IpAddr],
+        destination: IpAddr,
+    ) -> Option<IpAddr> {
+        let router = self.routes.router(&gateway.name)?;
+        let source = self.source_address(gateway, router, pod_ips, destination)?;
+        let pods = self.pods().filter(|pod| {
+            pod_ips.is_empty() && pod.network == gateway.network && pod.name().is_some()
+        });
+        let mut pod_addresses = pods.flat_map(|pod| &pod.addresses).peekable();
+        if pod_ips.is_empty() && gateway.network.is_none() {
+            pod_addresses.peek()?;
+        }
+        let is_covered = pod_addresses
+            .chain([&source])
+            .filter(|ip| ip.is_ipv4() == source.is_ipv4())
+            .any(|ip| {
+                self.routes
+                    .snat_of(router)
+                    .any(|rule| rule.logical_prefix.contains(*ip))
+            });
+        (!is_covered).then_some(source)
+    }
+
     /// Returns the address that the most specific unconditional SNAT rule gives to `source`.
     fn snat_address(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
         let rules = self

@@ -1,8 +1,8 @@
-//! Keeps a read-only copy of the MAC bindings for bridges without a mirror. It never takes a lock
-//! or sends a transaction.
+//! Keeps a read-only copy of the routers' MAC bindings or static bindings. It never takes a lock or
+//! sends a transaction.
 //!
-//! This uses a separate southbound connection because the mirrors control the `MAC_Binding` monitor
-//! condition on the main one.
+//! This uses a separate connection, because the agent's writers control these tables' monitor
+//! conditions on the main ones.
 //!
 //! If the rows of all routers do not fit, only some routers are monitored. Healing must see the
 //! others too, so it can *watch* a few addresses, whose rows are then read for all routers.
@@ -13,10 +13,13 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_diagnosis::evidence::BindingTable;
+use neighsteer_diagnosis::evidence::{BindingTable, StaticTable};
 use neighsteer_ovn::{
     base::time::Millis,
-    mirroring::mirror::{BindingRow, COLUMNS, TABLE},
+    mirroring::{
+        mirror::{self, BindingRow},
+        statics::{self, StaticRow},
+    },
     model::{rows::monitored::Database, topology::BridgeGroup},
 };
 use neighsteer_ovsdb::{
@@ -25,6 +28,7 @@ use neighsteer_ovsdb::{
     pending::Event,
     remote::Remote,
     tls::TlsFiles,
+    value::{Row, Uuid},
     wire::monitor::{MonitorCondition, MonitorRequest, TableRequest},
 };
 use tokio::task::JoinSet;
@@ -44,9 +48,81 @@ const MAX_WATCHED: usize = 256;
 /// database with the routers of many nodes, nothing is watched for [`BACKOFF_MS`].
 const MAX_WATCHED_ROWS: usize = MAX_WATCHED * 512;
 
-/// A southbound connection and the `MAC_Binding` rows it has received.
+/// The copy of a table whose rows have a `logical_port` and an `ip`.
+pub(super) trait PortRows: Default {
+    const DATABASE: Database;
+    const TABLE: &str;
+    const COLUMNS: &[&str];
+
+    /// Stores a row, or removes it if it is `None` or cannot be read.
+    fn set(&mut self, uuid: Uuid, row: Option<&Row>);
+    fn rows(&self) -> usize;
+    fn addresses(&self) -> usize;
+    fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize>;
+    /// Records which ports have all their rows in the copy.
+    fn set_ports(&mut self, _ports: &BTreeSet<Arc<str>>) {}
+}
+
+impl PortRows for BindingTable {
+    const DATABASE: Database = Database::Southbound;
+    const TABLE: &str = mirror::TABLE;
+    const COLUMNS: &[&str] = &mirror::COLUMNS;
+
+    fn set(&mut self, uuid: Uuid, row: Option<&Row>) {
+        match row.and_then(|row| BindingRow::parse(uuid, row).ok()) {
+            Some(row) => self.upsert(row),
+            None => self.remove(uuid),
+        }
+    }
+
+    fn rows(&self) -> usize {
+        self.rows()
+    }
+
+    fn addresses(&self) -> usize {
+        self.addresses()
+    }
+
+    fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
+        self.rows_by_port()
+    }
+
+    fn set_ports(&mut self, ports: &BTreeSet<Arc<str>>) {
+        self.ports.clone_from(ports);
+    }
+}
+
+impl PortRows for StaticTable {
+    const DATABASE: Database = Database::Northbound;
+    const TABLE: &str = statics::TABLE;
+    const COLUMNS: &[&str] = &statics::COLUMNS;
+
+    fn set(&mut self, uuid: Uuid, row: Option<&Row>) {
+        match row.and_then(|row| StaticRow::parse(uuid, row).ok()) {
+            Some(row) => self.upsert(row),
+            None => self.remove(uuid),
+        }
+    }
+
+    fn rows(&self) -> usize {
+        self.size().0
+    }
+
+    fn addresses(&self) -> usize {
+        self.size().1
+    }
+
+    fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
+        self.rows_by_port()
+    }
+}
+
+/// Reads the `MAC_Binding` rows of the bridges without a mirror.
+pub(super) type Southbound = RowReader<BindingTable>;
+
+/// A database connection, and the rows that it has received.
 #[derive(Debug)]
-pub(super) struct Southbound {
+pub(super) struct RowReader<T> {
     client: Client,
     monitor: Monitor,
     /// Aborts the connection's task when it is dropped.
@@ -61,7 +137,9 @@ pub(super) struct Southbound {
     /// yet.
     requested_ports: BTreeSet<Arc<str>>,
     budget: RouterBudget,
-    table: BindingTable,
+    table: T,
+    /// The ports whose rows have all arrived.
+    loaded_ports: BTreeSet<Arc<str>>,
     rows_at_overflow: BTreeMap<Arc<str>, usize>,
     is_connected: bool,
     watched: Watched,
@@ -80,17 +158,18 @@ struct Watched {
     paused_until: Millis,
 }
 
-impl Southbound {
+impl<T: PortRows> RowReader<T> {
     pub(super) fn connect(remotes: &[Remote], tls: Option<&TlsFiles>) -> Self {
         // Match no rows until `set_groups` selects the routers.
-        let table = TableRequest::new(TABLE, COLUMNS).filter(MonitorCondition::AnyOf(Vec::new()));
+        let table = TableRequest::new(T::TABLE, T::COLUMNS.iter().copied())
+            .filter(MonitorCondition::AnyOf(Vec::new()));
         let request = MonitorRequest {
             tables: vec![table],
         };
         let (client, monitor, driver) = Client::connect(Options {
             tls: tls.cloned(),
             leader_only: false,
-            ..Options::new(remotes.to_vec(), Database::Southbound.name(), request)
+            ..Options::new(remotes.to_vec(), T::DATABASE.name(), request)
         });
         let mut task = JoinSet::new();
         task.spawn(watchdog::task("reading MAC bindings", driver.run()));
@@ -99,11 +178,12 @@ impl Southbound {
             monitor,
             _task: task,
             remotes: remotes.to_vec(),
-            covered_ports: CoveredPorts::new(TABLE),
+            covered_ports: CoveredPorts::new(T::TABLE),
             candidate_ports: Vec::new(),
             requested_ports: BTreeSet::new(),
             budget: RouterBudget::default(),
-            table: BindingTable::default(),
+            table: T::default(),
+            loaded_ports: BTreeSet::new(),
             rows_at_overflow: BTreeMap::new(),
             is_connected: false,
             watched: Watched::default(),
@@ -133,7 +213,7 @@ impl Southbound {
     }
 
     /// Returns the cached rows, which may not cover every router, or `None` while disconnected.
-    pub(super) fn table(&self) -> Option<&BindingTable> {
+    pub(super) fn table(&self) -> Option<&T> {
         if self.is_connected {
             Some(&self.table)
         } else {
@@ -173,24 +253,18 @@ impl Southbound {
 
     pub(super) fn apply(&mut self, event: Event, now: Millis) {
         let (Event::Synced(batch) | Event::Changes(batch)) = event else {
-            // The agent's main southbound connection already logs the reason.
+            // The agent's main connection already logs the reason.
             self.is_connected = false;
             return;
         };
         self.is_connected = true;
         for change in &batch.changes {
-            let new_row = change
-                .new
-                .as_ref()
-                .map(|row| BindingRow::parse(change.uuid, row));
-            match new_row {
-                Some(Ok(row)) => self.table.upsert(row),
-                Some(Err(_)) | None => self.table.remove(change.uuid),
-            }
+            self.table.set(change.uuid, change.new.as_ref());
         }
         let requested_rows_arrived = self.covered_ports.on_batch_applied(batch.conditions);
         if requested_rows_arrived {
-            self.table.ports.clone_from(&self.requested_ports);
+            self.loaded_ports.clone_from(&self.requested_ports);
+            self.table.set_ports(&self.loaded_ports);
             self.watched.loaded = self.covered_ports.addresses().clone();
         }
         if requested_rows_arrived || self.table.rows() > MAX_ROWS + self.watched.rows {
@@ -219,7 +293,7 @@ impl Southbound {
         } else if now >= self.budget.frozen_until {
             self.rows_at_overflow.clear();
         }
-        let router_count = self.table.ports.len();
+        let router_count = self.loaded_ports.len();
         self.budget
             .adjust(router_count, rows, self.table.addresses(), now);
         let ports: BTreeSet<_> = self
@@ -228,7 +302,8 @@ impl Southbound {
             .take(self.budget.routers)
             .cloned()
             .collect();
-        self.table.ports.retain(|port| ports.contains(port));
+        self.loaded_ports.retain(|port| ports.contains(port));
+        self.table.set_ports(&self.loaded_ports);
         self.requested_ports.clone_from(&ports);
         let addresses = if self.is_capped() && now >= self.watched.paused_until {
             self.watched.wanted.clone()
@@ -245,7 +320,7 @@ impl Southbound {
     /// The number of rows of each port whose rows are all monitored. This scans every row.
     fn rows_of_monitored_ports(&self) -> BTreeMap<Arc<str>, usize> {
         let mut rows = self.table.rows_by_port();
-        rows.retain(|port, _| self.table.ports.contains(port));
+        rows.retain(|port, _| self.loaded_ports.contains(port));
         rows
     }
 }
@@ -281,7 +356,7 @@ impl RouterBudget {
 #[cfg(test)]
 mod tests {
     use neighsteer_common::ids::Mac;
-    use neighsteer_ovsdb::{pending::Batch, value::Uuid};
+    use neighsteer_ovsdb::pending::Batch;
 
     use super::*;
 
