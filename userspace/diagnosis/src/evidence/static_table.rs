@@ -9,7 +9,7 @@ use std::{
 use neighsteer_ovn::mirroring::statics::StaticRow;
 use neighsteer_ovsdb::value::Uuid;
 
-/// `Static_MAC_Binding` rows, whoever wrote them. The caller is responsible for bounding its size.
+/// `Static_MAC_Binding` rows of any program. The caller is responsible for bounding its size.
 #[derive(Clone, Debug, Default)]
 pub struct StaticTable {
     pub(super) by_address: BTreeMap<IpAddr, BTreeMap<Arc<str>, StaticRow>>,

@@ -120,7 +120,7 @@ pub(crate) struct NeighbourMonitor {
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any
     /// group is not steered.
     southbound: Option<Southbound>,
-    /// Reads the static bindings, whoever wrote them, from the first poll on.
+    /// Reads the static bindings of all programs, from the first poll on.
     statics: Option<RowReader<StaticTable>>,
     northbound_remotes: Vec<Remote>,
     tls: Option<TlsFiles>,
