@@ -78,13 +78,10 @@ impl Platform {
     }
 
     /// Returns the platform's entry in the krew manifest.
-    fn manifest_entry(self, sha256: &str) -> String {
+    fn manifest_entry(self, repository: &str, sha256: &str) -> String {
         let Self { os, arch } = self;
         let archive = self.archive_name();
         let [program, _] = self.programs();
-        // The release workflow publishes to the repository in which it runs.
-        let repository = std::env::var("GITHUB_REPOSITORY");
-        let repository = repository.as_deref().unwrap_or("neighsteer/neighsteer");
         format!(
             "    - selector:
         matchLabels: {{ os: {os}, arch: {arch} }}
@@ -160,7 +157,10 @@ pub(crate) fn write(
 
         let archive = dir.join(platform.archive_name());
         pack(&staging_dir, &platform.programs(), &archive)?;
-        manifest += &platform.manifest_entry(&files::sha256(&archive)?);
+        // The release workflow publishes to the repository in which it runs.
+        let repository = std::env::var("GITHUB_REPOSITORY");
+        let repository = repository.as_deref().unwrap_or("neighsteer/neighsteer");
+        manifest += &platform.manifest_entry(repository, &files::sha256(&archive)?);
         artifacts.push(archive);
     }
 
@@ -249,7 +249,7 @@ mod tests {
         let entries = targets.map(|target| {
             Platform::from_target(target)
                 .unwrap()
-                .manifest_entry("0123")
+                .manifest_entry("fork/steer", "0123")
         });
         let text =
             include_str!("../../../deploy/krew/neighsteer.yaml").to_owned() + &entries.concat();
@@ -261,6 +261,11 @@ mod tests {
             json!({"os": "darwin", "arch": "arm64"})
         );
         assert_eq!(mac["sha256"], "0123");
+        let uri = mac["uri"].as_str().unwrap();
+        assert!(
+            uri.starts_with("https://github.com/fork/steer/releases/"),
+            "{uri}"
+        );
         assert_eq!(windows["bin"], "kubectl-neighsteer.exe");
         assert!(
             windows["uri"]
