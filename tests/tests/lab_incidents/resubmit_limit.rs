@@ -126,3 +126,12 @@ fn observer_traces_a_large_fan_out_only_after_a_change() {
     })
     .unwrap();
 }
+
+#[test]
+fn pause_says_how_many_networks_it_cuts_off() {
+    let rig = Rig::with_udns(70);
+    let _agent = rig.steering_agent();
+    let output = rig.query(&["pause"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("about 8 networks"), "{text}");
+}

@@ -444,3 +444,20 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     }
     assert_eq!(incident_addresses(&rig), [].into());
 }
+
+#[test]
+fn healing_agent_does_not_advise_healing_for_a_dead_host() {
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
+    let host = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = host.addresses();
+    add_permanent_node_entries(host.namespace(), "eth0");
+    wait_for_ping_replies(&rig, &[address]);
+    host.namespace().ip("link set eth0 down\n").unwrap();
+
+    let expected = [(format!("silent-host {address}"), "answers no packets")];
+    let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[address]));
+    assert!(
+        !incident["advice"].to_string().contains("--heal"),
+        "{incident}"
+    );
+}
