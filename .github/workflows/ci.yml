@@ -70,10 +70,10 @@ jobs:
             ~/.cache/neighsteer
           key: ci-${{ strategy.job-index }}-${{ hashFiles('Cargo.lock', 'xtask/src/setup/*.rs') }}
           restore-keys: ci-${{ strategy.job-index }}-
-      - name: Keep the gate on a copy of Debian sid with which it has passed
+      - name: Keep the gate on a copy of Debian experimental with which it has passed
         if: matrix.script == 'run lab' || matrix.script == 'run vm'
         uses: actions/cache@v6
         with:
-          path: target/trees/sid
-          key: sid-${{ strategy.job-index }}-${{ hashFiles('xtask/src/setup/trees.rs') }}
+          path: target/trees/experimental
+          key: experimental-${{ strategy.job-index }}-${{ hashFiles('xtask/src/setup/trees.rs') }}
       - run: .ci/${{ matrix.script }}

@@ -81,11 +81,11 @@ struct DemoArgs {
 #[derive(Debug, Args)]
 struct Versions {
     /// OVN release: 23.03 (Open vSwitch 3.1), 25.03 (Open vSwitch 3.5), or one from Debian sid or
-    /// experimental, such as 26.03. `newest` selects the release in sid
+    /// experimental, such as 26.03. `newest` selects the latest of these
     #[arg(long, value_name = "RELEASE", env = VERSION_VARIABLE, default_value_t)]
     ovn: OvnVersion,
     /// OVN-Kubernetes release to model the external bridge on
-    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::V1_3)]
     ovnkube: Release,
 }
 

@@ -24,7 +24,7 @@ const TREES_VARIABLE: &str = "NEIGHSTEER_TREES";
 const WRAPPERS: &str = "wrappers";
 /// Debian suites whose package versions change over time. The first provides the newest OVN and
 /// Open vSwitch used by the tests.
-const ROLLING_SUITES: [&str; 2] = ["sid", "experimental"];
+const ROLLING_SUITES: [&str; 2] = ["experimental", "sid"];
 
 /// An OVN release, paired with the Open vSwitch version that Debian ships alongside it. Ordered
 /// oldest first.
@@ -46,10 +46,10 @@ impl OvnVersion {
     /// The versions in stable Debian releases, oldest first. These are always available.
     pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 
-    /// Returns the release fetched from Debian sid.
+    /// Returns the release fetched from Debian experimental, which falls back to sid.
     ///
     /// # Panics
-    /// If the sid tree is not installed.
+    /// If that tree is not installed.
     #[must_use]
     pub fn newest() -> Self {
         "newest".parse().unwrap_or_else(|error| panic!("{error}"))

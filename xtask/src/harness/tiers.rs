@@ -17,7 +17,7 @@ pub(crate) enum Tier {
     Smoke,
     /// Integration tests against real OVS and OVN (lab_*)
     Lab,
-    /// The steering, mirroring and incident lab tests, rerun on OVN from Debian sid
+    /// The steering, mirroring and incident lab tests, rerun on the newest OVN
     Newest,
     /// The kernel tier and the Open vSwitch kernel datapath tests (vm_*), in a VM with Linux 6.1
     Vm,

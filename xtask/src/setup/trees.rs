@@ -65,18 +65,17 @@ pub(crate) const OVN_TRIXIE: Tree = Tree {
     programs: &["ovs-", "ovsdb-", "ovn-"],
 };
 
-/// The newest OVS and OVN that the tests use, also for labs in virtual machines. Sid is a rolling
-/// release, so the versions depend on the time of the download.
-pub(crate) const OVN_DEBIAN_SID: Tree = Tree {
+/// OVS and OVN from Debian sid, downloaded only if `--ovn` names a release that is not the newest.
+const OVN_SID: Tree = Tree {
     name: "sid",
     description: "Open vSwitch and OVN from Debian sid",
     suite: "sid",
     ..OVN_TRIXIE
 };
 
-/// OVS and OVN from Debian experimental, downloaded only if `--ovn` names a release newer than
-/// sid's.
-const OVN_EXPERIMENTAL: Tree = Tree {
+/// The newest OVS and OVN that the tests use, also for labs in virtual machines. Experimental is an
+/// overlay on sid, and both change, so the versions depend on the time of the download.
+pub(crate) const OVN_NEWEST: Tree = Tree {
     name: "experimental",
     description: "Open vSwitch and OVN from Debian experimental",
     suite: "experimental",
@@ -170,7 +169,7 @@ pub(crate) const CONTAINERS: Tree = Tree {
 pub(super) const FOR_SETUP: [Tree; 8] = [
     LAB_TOOLS,
     OVN_TRIXIE,
-    OVN_DEBIAN_SID,
+    OVN_NEWEST,
     CLIENTS,
     EXTRA_TOOLS,
     BROWSER,
@@ -183,11 +182,11 @@ pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result
     match release {
         "23.03" => LAB_TOOLS.ensure(workspace),
         "25.03" => OVN_TRIXIE.ensure(workspace),
-        "newest" => OVN_DEBIAN_SID.ensure(workspace),
+        "newest" => OVN_NEWEST.ensure(workspace),
         _ if is_release(release) && release > "25.03" => {
-            OVN_DEBIAN_SID.ensure(workspace)?;
-            if release > OVN_DEBIAN_SID.ovn_version(workspace)?.as_str() {
-                OVN_EXPERIMENTAL.ensure(workspace)?;
+            OVN_NEWEST.ensure(workspace)?;
+            if !OVN_NEWEST.ovn_version(workspace)?.starts_with(release) {
+                OVN_SID.ensure(workspace)?;
             }
             Ok(())
         }

@@ -5,7 +5,7 @@ use crate::{
     lab,
     setup::{
         conda::HELM,
-        trees::{BROWSER, CLIENTS, EXTRA_TOOLS, LAB_TOOLS, OVN_DEBIAN_SID, OVN_TRIXIE, Tree},
+        trees::{BROWSER, CLIENTS, EXTRA_TOOLS, LAB_TOOLS, OVN_NEWEST, OVN_TRIXIE, Tree},
     },
     workspace::Workspace,
 };
@@ -20,10 +20,7 @@ pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()
         lab::fetch_selected_ovn(workspace, &[])?;
     }
     if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
-        println!(
-            "the newest OVN is {}",
-            OVN_DEBIAN_SID.ovn_version(workspace)?
-        );
+        println!("the newest OVN is {}", OVN_NEWEST.ovn_version(workspace)?);
     }
     if tiers.contains(&Tier::Lab)
         && let Err(error) = HELM.provide_to_tests(workspace)
@@ -44,11 +41,11 @@ fn trees(tier: Tier) -> &'static [Tree] {
         Tier::Lab => &[
             LAB_TOOLS,
             OVN_TRIXIE,
-            OVN_DEBIAN_SID,
+            OVN_NEWEST,
             CLIENTS,
             EXTRA_TOOLS,
             BROWSER,
         ],
-        Tier::Newest => &[LAB_TOOLS, OVN_TRIXIE, OVN_DEBIAN_SID, CLIENTS, EXTRA_TOOLS],
+        Tier::Newest => &[LAB_TOOLS, OVN_TRIXIE, OVN_NEWEST, CLIENTS, EXTRA_TOOLS],
     }
 }

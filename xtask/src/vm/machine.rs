@@ -144,11 +144,11 @@ impl Machine {
         let path_text = |path: &Path| path.display().to_string();
         let share = folder.join("share");
         // The releases whose unpacked packages are copied into the VM. Debian bookworm provides
-        // the network tools, and sid the newest OVN.
+        // the network tools, and experimental the newest OVN.
         let debian_releases: &[&str] = if unpacked.root.is_some() {
             &[]
         } else if job.has_agent {
-            &["bookworm", "sid"]
+            &["bookworm", "experimental"]
         } else {
             &["bookworm"]
         };

@@ -102,7 +102,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
 
 /// Downloads OVN for the VMs and locks their working directory.
 fn fetch_ovn_and_lock_dir(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
-    trees::OVN_DEBIAN_SID.ensure(workspace)?;
+    trees::OVN_NEWEST.ensure(workspace)?;
     let dir = workspace.target.join("vm");
     files::create_dir(&dir)?;
     let lock = files::lock(&dir.join("lock"))?;

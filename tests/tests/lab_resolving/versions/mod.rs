@@ -32,7 +32,7 @@ fn rig_with_udns(version: OvnVersion, udns: u16) -> Rig {
     let open_vswitch = match version {
         OvnVersion::V23_03 => "3.1.",
         OvnVersion::V25_03 => "3.5.",
-        // The version in Debian sid changes over time.
+        // The version in Debian experimental changes over time.
         _ => return rig,
     };
     assert!(
