@@ -47,6 +47,8 @@ pub struct RowComparison<'a> {
     pub mac: Mac,
     /// The follower.
     pub follower: &'a Member,
+    /// The follower's position in [`GroupMembers::followers`].
+    pub position: usize,
     /// The follower's row, if it has one.
     pub row: Option<&'a BindingRow>,
     /// How the row compares with the source's.
@@ -60,73 +62,82 @@ pub struct RowComparison<'a> {
 ///
 /// Neighbours that are never mirrored are omitted: node addresses, addresses outside the external
 /// network, and all-zero or broadcast MACs.
-#[must_use]
 pub fn compare_rows<'a>(
     rows: &[&'a BindingRow],
     members: &'a GroupMembers,
-    settings: &Settings,
+    settings: &'a Settings,
     now: Now,
-) -> Vec<RowComparison<'a>> {
+) -> impl Iterator<Item = RowComparison<'a>> + use<'a> {
     let source = members.source.as_ref();
-    let is_source = |port: &str| source.is_some_and(|source| *source.port == *port);
-    let mut follower_rows: BTreeMap<(&str, IpAddr), Vec<&'a BindingRow>> = BTreeMap::new();
+    let is_source = move |port: &str| source.is_some_and(|source| *source.port == *port);
+    let mut follower_rows: BTreeMap<IpAddr, BTreeMap<&str, Vec<&'a BindingRow>>> = BTreeMap::new();
     for row in rows.iter().copied().filter(|row| !is_source(&row.port)) {
         follower_rows
-            .entry((&row.port, row.ip))
+            .entry(row.ip)
+            .or_default()
+            .entry(&row.port)
             .or_default()
             .push(row);
     }
 
-    let mut comparisons = Vec::new();
-    for (ip, source_binding) in source_bindings(rows, members) {
-        let source_threshold = source.and_then(|source| source.age_threshold_ms(ip));
-        for follower in &members.followers {
-            if is_source(&follower.port) {
-                continue;
-            }
-            // An IPv6 address can be spelled in several ways, and so have several rows. Prefer a
-            // row with a wrong MAC (`false` sorts first), then the oldest.
-            let row = follower_rows
-                .get(&(&*follower.port, ip))
-                .into_iter()
-                .flatten()
-                .copied()
-                .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
+    // A large node has millions of pairs, so they are not collected.
+    source_bindings(rows, members)
+        .into_iter()
+        .flat_map(move |(ip, source_binding)| {
+            let rows_by_port = follower_rows.remove(&ip).unwrap_or_default();
+            let source_threshold = source.and_then(|source| source.age_threshold_ms(ip));
+            let followers = members
+                .followers
+                .iter()
+                .enumerate()
+                .filter(move |(_, it)| !is_source(&it.port));
+            followers.map(move |(position, follower)| {
+                // An IPv6 address can be spelled in several ways, and so have several rows. Prefer a
+                // row with a wrong MAC (`false` sorts first), then the oldest.
+                let row = rows_by_port
+                    .get(&*follower.port)
+                    .into_iter()
+                    .flatten()
+                    .copied()
+                    .min_by_key(|row| {
+                        (row.mac == Some(source_binding.mac), row.timestamp, row.uuid)
+                    });
 
-            let follower_threshold = follower.age_threshold_ms(ip);
-            let thresholds = AgeThresholds {
-                source: source_threshold,
-                follower: follower_threshold,
-                cooldown: settings.cooldown(follower_threshold),
-            };
-            let stored = row.map(StoredRow::from);
-            let mut need = decide(
-                &source_binding,
-                stored.as_ref(),
-                follower.datapath,
-                thresholds,
-                now,
-            );
-            // OVN creates and refreshes the rows of neighbours that are not copied to all
-            // followers.
-            let is_copied_to_all_followers = || members.is_for_all(ip);
-            if matches!(need, Need::Insert | Need::Refresh(_)) && !is_copied_to_all_followers() {
-                let refresh_due_at = None;
-                need = Need::Nothing(Skip::NotAsked, refresh_due_at);
-            }
+                let follower_threshold = follower.age_threshold_ms(ip);
+                let thresholds = AgeThresholds {
+                    source: source_threshold,
+                    follower: follower_threshold,
+                    cooldown: settings.cooldown(follower_threshold),
+                };
+                let stored = row.map(StoredRow::from);
+                let mut need = decide(
+                    &source_binding,
+                    stored.as_ref(),
+                    follower.datapath,
+                    thresholds,
+                    now,
+                );
+                // OVN creates and refreshes the rows of neighbours that are not copied to all
+                // followers.
+                let is_copied_to_all_followers = || members.is_for_all(ip);
+                if matches!(need, Need::Insert | Need::Refresh(_)) && !is_copied_to_all_followers()
+                {
+                    let refresh_due_at = None;
+                    need = Need::Nothing(Skip::NotAsked, refresh_due_at);
+                }
 
-            comparisons.push(RowComparison {
-                ip,
-                mac: source_binding.mac,
-                follower,
-                row,
-                state: row_state(need, row, source_binding.mac),
-                need,
-                source_binding: source_binding.clone(),
-            });
-        }
-    }
-    comparisons
+                RowComparison {
+                    ip,
+                    mac: source_binding.mac,
+                    follower,
+                    position,
+                    row,
+                    state: row_state(need, row, source_binding.mac),
+                    need,
+                    source_binding: source_binding.clone(),
+                }
+            })
+        })
 }
 
 /// Computes the operations that bring all followers in line with the source, sorted by neighbour
@@ -167,7 +178,7 @@ pub fn recompute<'a>(
         ))
     };
     let comparisons = compare_rows(&rows, members, settings, now);
-    comparisons.into_iter().filter_map(to_operation).collect()
+    comparisons.filter_map(to_operation).collect()
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.

@@ -198,15 +198,21 @@ pub fn report(
 ) -> BindingsReport {
     let mut bindings = source_bindings(members, rows, others, now);
     let mut total = RowCounts::default();
-    let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();
-    for member in &members.followers {
-        let follower = followers.entry(&member.port).or_default();
-        follower.port = member.port.to_string();
-    }
+    let ports = members.followers.iter().map(|member| &*member.port);
+    let positions: BTreeMap<&str, usize> = ports.clone().zip(0..).collect();
+    let mut followers: Vec<_> = ports
+        .map(|port| FollowerBindings {
+            port: port.to_owned(),
+            ..FollowerBindings::default()
+        })
+        .collect();
 
     // Find the follower rows that the source lacks, or that came from another bridge.
     for row in rows {
-        if let Some(follower) = followers.get_mut(&*row.port) {
+        if let Some(follower) = positions
+            .get(&*row.port)
+            .and_then(|at| followers.get_mut(*at))
+        {
             let source_binding = bindings.get(&row.ip);
             if source_binding.is_none() {
                 follower.follower_only += 1;
@@ -239,7 +245,7 @@ pub fn report(
         if let Some(binding) = bindings.get_mut(&compared.ip) {
             binding.followers.count(compared.state);
         }
-        if let Some(follower) = followers.get_mut(&*compared.follower.port) {
+        if let Some(follower) = followers.get_mut(compared.position) {
             follower.rows.count(compared.state);
             let difference = difference(&compared, now).map(|difference| Difference {
                 mac: static_row.map_or(difference.mac, |row| row.mac),
@@ -251,7 +257,8 @@ pub fn report(
     // The source's rows and those for nodes were not compared above.
     let is_uncounted = |row: &&WrongStaticRow| statics.contains_key(&(&*row.port, row.ip));
     total.wrong += wrong_static_rows.iter().filter(is_uncounted).count();
-    for follower in followers.values_mut() {
+    followers.sort_by(|a, b| a.port.cmp(&b.port));
+    for follower in &mut followers {
         follower.learned_elsewhere.sort_by_key(|row| row.ip);
     }
 
@@ -259,7 +266,7 @@ pub fn report(
         .values()
         .filter(|binding| binding.learned_on.is_some());
     let follower_rows_elsewhere = followers
-        .values()
+        .iter()
         .map(|follower| follower.learned_elsewhere.len());
     BindingsReport {
         bridge: bridge.to_owned(),
@@ -269,7 +276,7 @@ pub fn report(
             .map(|source| source.port.to_string()),
         learned_elsewhere: source_rows_elsewhere.count() + follower_rows_elsewhere.sum::<usize>(),
         bindings: bindings.into_values().collect(),
-        followers: followers.into_values().collect(),
+        followers,
         total,
         over_limit: 0,
         wrong_static_rows,
