@@ -36,7 +36,10 @@ use super::{
 };
 use crate::{
     agent::{api::socket::Command, model::Model},
-    cli::client::source::{NotTraced, Source},
+    cli::client::{
+        live,
+        source::{NotTraced, Source},
+    },
 };
 
 /// How long the resolver's lease can be absent in normal operation. The lease is an expiring flow
@@ -423,10 +426,16 @@ impl<'a> Examiner<'a> {
         members
             .followers
             .retain(|follower| follower.port == self.router.external_port);
-        let rows = self
-            .data_source
-            .binding_rows(self.model, [&members])
-            .await?;
+        let rows = match self.data_source {
+            Source::Live { connection, .. } => {
+                live::binding_rows_for(connection, self.model, neighbour).await?
+            }
+            Source::Recorded { .. } => {
+                self.data_source
+                    .binding_rows(self.model, [&members])
+                    .await?
+            }
+        };
         let table = BindingTable::from_rows(rows);
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbour)))
     }
