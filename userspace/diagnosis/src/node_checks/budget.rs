@@ -33,10 +33,10 @@ pub enum Read {
 }
 
 impl Read {
-    /// Returns the polling interval that limits this read to 0.04% of a core (0.125% for traces).
+    /// Returns the polling interval that limits this read to 0.04% of a core (0.06% for traces).
     const fn period_ms(self, cost_us: u64) -> u64 {
         let period_to_cost_ratio = match self {
-            Self::Traces => 800,
+            Self::Traces => 1_600,
             _ => 2_500,
         };
         cost_us * period_to_cost_ratio / 1_000
@@ -197,11 +197,8 @@ mod tests {
     #[test]
     fn cpu_share_is_independent_of_port_count() {
         for ports in [10, 1_000, 10_000] {
-            // In µs per second: 0.125% of a core on the timer, and 0.5% from the reserve.
-            for (urgency, share) in [
-                (Urgency::Timer, 1_200..1_260),
-                (Urgency::Change, 4_900..5_100),
-            ] {
+            // In µs per second: 0.06% of a core on the timer, and 0.5% from the reserve.
+            for (urgency, share) in [(Urgency::Timer, 600..630), (Urgency::Change, 4_900..5_100)] {
                 let mut budget = Budget {
                     ports,
                     ..Budget::default()
