@@ -210,7 +210,7 @@ impl<'a> BusyNode<'a> {
 /// If there are too many revalidations or a lab operation fails.
 pub fn assert_few_revalidations(builder: Builder) {
     let builder = builder
-        .release(Release::LATEST)
+        .release(Release::V1_3)
         .udns(5)
         .pods_on_networks(PODS);
     let rig = Rig::from_lab(builder.start().unwrap());

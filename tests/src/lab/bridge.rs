@@ -33,7 +33,7 @@ impl Lab {
     /// lab's manager then reapplies them every 15 seconds, like `ovnkube-node`.
     ///
     /// [`FlowSet::Base`] does not touch the UDN patch ports or the static FDB entry, while the
-    /// other sets add the entry. [`FlowSet::Steering`] and the fan-out flows of [`Release::Master`]
+    /// other sets add the entry. [`FlowSet::Steering`] and the fan-out flows since [`Release::V1_4`]
     /// also set no-flood. This method never clears that flag.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Lab {
     pub(super) fn set_flows_with_extra(&self, set: FlowSet, extra_flows: &str) -> Result<()> {
         let ports = self.bridge_ports()?;
         let uses_no_flood = match set {
-            FlowSet::Legacy => ports.release == Release::Master,
+            FlowSet::Legacy => ports.release >= Release::V1_4,
             FlowSet::Base => false,
             FlowSet::Steering => true,
         };
@@ -127,6 +127,11 @@ impl Lab {
             release: self.state.release,
             vlan: self.state.vlan,
             shuffle: self.state.shuffle,
+            localnets: self
+                .secondaries
+                .iter()
+                .filter_map(|localnet| ports.get(&localnet.patch_port()).copied())
+                .collect(),
             uplink: port_number(uplink_name)?,
             patches: self
                 .networks()

@@ -44,7 +44,7 @@ impl Default for Builder {
             meter: true,
             manager: true,
             switch_user: None,
-            release: Release::Master,
+            release: Release::V1_4,
             vlan: None,
             shuffle: true,
         }
@@ -123,7 +123,7 @@ impl Builder {
     }
 
     /// Selects which OVN-Kubernetes release the external bridge is modelled on. Defaults to
-    /// [`Release::Master`] (v1.4).
+    /// [`Release::V1_4`].
     #[must_use]
     pub fn release(mut self, release: Release) -> Self {
         self.release = release;

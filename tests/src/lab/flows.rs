@@ -14,15 +14,15 @@ use super::release::Release;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlowSet {
     /// The flows installed by the lab's [`Release`]: [`FlowSet::Base`] plus the fan-out and a
-    /// static FDB entry for the bridge MAC. [`Release::Master`] also sets no-flood on the UDN patch
+    /// static FDB entry for the bridge MAC. Since v1.4, it also sets no-flood on the UDN patch
     /// ports.
     Legacy,
     /// Only the egress, conntrack and catch-all flows, plus validation of traffic from OVN. There
     /// is no fan-out, so whichever program does the steering must add its own flows, no-flood flags
     /// and FDB entry.
     Base,
-    /// What newer releases install with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`] plus four
-    /// steering flows for the uplink, the no-flood flags and the FDB entry.
+    /// What v1.5 installs with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`] plus four
+    /// steering flows for the uplink and each localnet port, the no-flood flags and the FDB entry.
     Steering,
 }
 
@@ -32,6 +32,8 @@ pub(crate) struct BridgePorts {
     pub(crate) uplink: u32,
     /// The default network's patch port first, then UDNs by ID.
     pub(crate) patches: Vec<(Network, u32)>,
+    /// The patch ports of secondary localnet networks.
+    pub(crate) localnets: Vec<u32>,
     pub(crate) release: Release,
     pub(crate) vlan: Option<u16>,
     /// The seed used to shuffle the fan-out.
@@ -48,6 +50,9 @@ impl BridgePorts {
         if let Some(seed) = self.shuffle {
             // Mix in the release, so that an upgrade changes the order.
             fastrand::Rng::with_seed(seed ^ self.release as u64).shuffle(&mut patches);
+        }
+        if self.release >= Release::V1_5 {
+            patches.sort_by_key(|(network, _)| !network.is_default());
         }
         patches
     }
@@ -101,7 +106,6 @@ pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
 
 fn add_steering_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
-    let uplink = ports.uplink;
     let to_default = outputs(ports, |network| network.is_default());
     let VlanParts { vlan_match, .. } = ports.vlan_parts();
     // ARP, Router Advertisements, Neighbor Solicitations and Neighbor Advertisements.
@@ -111,11 +115,13 @@ fn add_steering_flows(flows: &mut String, ports: &BridgePorts) {
         "icmp6,icmpv6_type=135",
         "icmp6,icmpv6_type=136",
     ] {
-        let _ = writeln!(
-            flows,
-            "{COOKIE},table=0,priority=52,in_port={uplink},{vlan_match}dl_dst={mac},{kind},\
+        for port in std::iter::once(&ports.uplink).chain(&ports.localnets) {
+            let _ = writeln!(
+                flows,
+                "{COOKIE},table=0,priority=52,in_port={port},{vlan_match}dl_dst={mac},{kind},\
              actions={to_default},NORMAL"
-        );
+            );
+        }
     }
 }
 
@@ -130,6 +136,8 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
     let mut add = |Table(table), Priority(priority), rule: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rule}");
     };
+
+    let has_on_link_flows = ports.release < Release::V1_5 || !ports.localnets.is_empty();
 
     // Traffic from the gateway routers, and its replies.
     for (network, port) in &ports.patches {
@@ -169,7 +177,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             );
             add_return_flows(&mut add, family, mark, &format!("output:{port}"));
         }
-        if network.is_default() {
+        if network.is_default() && has_on_link_flows {
             add_on_link_flows(&mut add, &format!("{port},dl_src={mac}"), mark);
         }
     }
@@ -202,7 +210,9 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             format!("{family},{inbound_match}actions=ct(zone=64000,nat,table=1)"),
         );
     }
-    add_on_link_flows(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
+    if has_on_link_flows {
+        add_on_link_flows(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
+    }
     add(
         Table(1),
         Priority(10),
@@ -276,7 +286,7 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
     } = ports.vlan_parts();
     let to_host = match ports.release {
         Release::V1_1 => format!("{strip_tag}NORMAL"),
-        Release::V1_3 | Release::Master => "NORMAL".to_owned(),
+        Release::V1_3 | Release::V1_4 | Release::V1_5 => "NORMAL".to_owned(),
     };
     add(
         Table(0),
@@ -285,8 +295,8 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
         &[&to_all, &to_host],
     );
 
-    // Only `Release::Master` sets no-flood on the UDN patch ports.
-    let uses_no_flood = ports.release == Release::Master;
+    let uses_no_flood = ports.release >= Release::V1_4;
+    let floods_first = ports.release >= Release::V1_5;
     let to_no_flood_ports = if uses_no_flood { to_udns.as_str() } else { "" };
     // Flood router advertisements (134) and neighbour advertisements (136).
     for icmp_type in [134, 136] {
@@ -294,7 +304,11 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
             Table(1),
             Priority(14),
             format!("icmp6,icmpv6_type={icmp_type}"),
-            &[to_no_flood_ports, "FLOOD"],
+            &if floods_first {
+                ["FLOOD", to_no_flood_ports]
+            } else {
+                [to_no_flood_ports, "FLOOD"]
+            },
         );
     }
     if !uses_no_flood {
@@ -308,7 +322,12 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
     ] {
         let match_fields = format!("in_port={uplink},{vlan_match}dl_dst={broadcast_match}");
         if !to_udns.is_empty() {
-            add(Table(0), Priority(11), match_fields, &[&to_all, "NORMAL"]);
+            let actions = if floods_first {
+                ["NORMAL", &to_udns]
+            } else {
+                [&to_all, "NORMAL"]
+            };
+            add(Table(0), Priority(11), match_fields, &actions);
         }
     }
 

@@ -19,18 +19,18 @@ pub enum Release {
     /// bridge
     #[value(name = "v1.3")]
     V1_3,
-    /// UDN ports are no-flood, and flows name each of them. Recorded two weeks before v1.4.0; also
-    /// accepted as `master`
-    #[value(name = "v1.4", alias = "master")]
+    /// UDN ports are no-flood, and flows name each of them. Recorded two weeks before v1.4.0
+    #[value(name = "v1.4")]
     #[default]
-    Master,
+    V1_4,
+    /// Like v1.4, but the default network gets each frame first. Its feature gate can steer
+    #[value(name = "v1.5")]
+    V1_5,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 3] = [Self::V1_1, Self::V1_3, Self::Master];
-    /// The latest release recorded from a release tag. This is the default for `--ovnkube`.
-    pub const LATEST: Self = Self::V1_3;
+    pub const ALL: [Self; 4] = [Self::V1_1, Self::V1_3, Self::V1_4, Self::V1_5];
 }
 
 impl fmt::Display for Release {

@@ -34,7 +34,7 @@ impl Lab {
             // In v1.1 the host sends ARP untagged, so it only has connectivity if the gateway VLAN
             // is the native VLAN.
             Release::V1_1 => format!("{TRUNK} tag={vlan} vlan_mode=native-tagged"),
-            Release::V1_3 | Release::Master => {
+            Release::V1_3 | Release::V1_4 | Release::V1_5 => {
                 format!("{TRUNK} tag=[] vlan_mode=trunk -- set port {BRIDGE} tag={vlan}")
             }
         };
@@ -47,11 +47,10 @@ impl Lab {
         self.vsctl(vsctl_args.split_whitespace()).map(drop)
     }
 
-    /// Returns the VLAN for the static FDB entry. Only OVN-Kubernetes' master branch uses the
-    /// gateway VLAN. Its releases always use 0.
+    /// Returns the VLAN for the static FDB entry. Before v1.4, OVN-Kubernetes always uses 0.
     pub(super) fn fdb_vlan(&self) -> String {
         match self.state.vlan {
-            Some(vlan) if self.state.release == Release::Master => vlan.to_string(),
+            Some(vlan) if self.state.release >= Release::V1_4 => vlan.to_string(),
             _ => "0".to_owned(),
         }
     }

@@ -37,7 +37,7 @@ pub struct Options {
     )]
     ovn: Vec<OvnVersion>,
     /// OVN-Kubernetes release whose external bridge setup the labs use
-    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::V1_3)]
     ovnkube: Release,
     /// Modes to test: a value for the agent's --mirror, an agent that only heals or observes, or no agent
     #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]

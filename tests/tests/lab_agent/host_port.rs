@@ -265,7 +265,7 @@ fn hosts_frames_choose_among_pfs_on_a_bridge_without_ovnkube() {
 
 #[test]
 fn accelerated_interface_in_a_vlan_is_steered_without_findings() {
-    for release in [Release::V1_3, Release::Master] {
+    for release in [Release::V1_3, Release::V1_4] {
         let node = Node::start_with("full", Lab::builder().release(release).vlan(100));
         let rig = &node.rig;
         rig.lab.vsctl(["del-port", BRIDGE, FIRST]).unwrap();

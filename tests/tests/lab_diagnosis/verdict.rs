@@ -121,7 +121,7 @@ fn assert_predicted_headroom(release: Release) {
 
 #[test]
 fn predicted_headroom_is_accurate_with_explicit_outputs() {
-    assert_predicted_headroom(Release::Master);
+    assert_predicted_headroom(Release::V1_4);
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn verdict_matches_measurement_with_flooding() {
 
 #[test]
 fn verdict_matches_measurement_with_explicit_outputs() {
-    assert_verdict_matches_measurement(Release::Master, "30");
+    assert_verdict_matches_measurement(Release::V1_4, "30");
 }
 
 #[test]

@@ -175,7 +175,7 @@ fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str)
 }
 
 pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
-    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 3 });
+    let rig = start_node(version, Release::V1_3, NodeSize { udns: 5, pods: 3 });
     let _agent = rig.steering_agent();
     let hosts = add_and_ping_hosts(&rig, 200);
     wait_until_shared(&rig, &hosts);
@@ -220,7 +220,7 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
 }
 
 pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersion) {
-    let rig = start_node(version, Release::LATEST, NodeSize { udns: 24, pods: 24 });
+    let rig = start_node(version, Release::V1_3, NodeSize { udns: 24, pods: 24 });
     let _agent = rig.steering_agent();
     let networks: Vec<_> = rig.lab.udns().collect();
     let hosts = add_and_ping_hosts(&rig, 1);
@@ -233,7 +233,7 @@ pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersi
 }
 
 pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion) {
-    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
+    let rig = start_node(version, Release::V1_3, NodeSize { udns: 5, pods: 2 });
     let first = Network(1);
     let second = Network(2);
     // By default, both networks keep the host's MAC. When bindings are only mirrored on demand, the
@@ -270,7 +270,7 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
 
 /// After a stall, the agent gets the proxy's reply and the source's new row at once, in any order.
 pub fn known_neighbours_keep_mac_if_proxy_replies_while_agent_stalls(version: OvnVersion) {
-    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
+    let rig = start_node(version, Release::V1_3, NodeSize { udns: 5, pods: 2 });
     let (first, second) = (Network(1), Network(2));
     let agent = rig.steering_agent_with(&[&STEER[..], &["--mirror=asked"]].concat());
     rig.wait_for_lease();
@@ -324,7 +324,7 @@ fn send_request(rig: &Rig, sender: IpAddr, delivery: Delivery) {
 pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: OvnVersion) {
     // With the flows from OVN-Kubernetes' master branch, a request for the node's address only
     // reaches the default network's router.
-    let rig = start_node(version, Release::Master, NodeSize { udns: 3, pods: 2 });
+    let rig = start_node(version, Release::V1_4, NodeSize { udns: 3, pods: 2 });
     let followers = [1, 2].map(Network);
     let check_stray_requests = |host_number, case| {
         let hosts = add_and_ping_hosts(&rig, host_number);
@@ -374,7 +374,7 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
 pub fn known_neighbours_keep_mac_while_vswitchd_stalls(version: OvnVersion) {
     /// How long ovs-vswitchd is stopped: several times the probe timeout.
     const STALL: Duration = Duration::from_secs(1);
-    let rig = start_node(version, Release::Master, NodeSize { udns: 2, pods: 1 });
+    let rig = start_node(version, Release::V1_4, NodeSize { udns: 2, pods: 1 });
 
     let _agent = rig.steering_agent();
     rig.wait_for_lease();

@@ -30,7 +30,7 @@ use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnos
 #[test]
 fn random_histories_show_no_regression() {
     let cases = [1, 3].map(Case::from_seed);
-    let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
+    let summary = assert_cases_pass(Release::V1_3, &[Mode::Auto, Mode::All], &cases);
     assert_eq!(
         summary.outcomes.len(),
         4,
@@ -40,7 +40,7 @@ fn random_histories_show_no_regression() {
 
 #[test]
 fn no_regression_with_ovnkube_master() {
-    assert_cases_pass(Release::Master, &[Mode::Auto], &[Case::from_seed(7)]);
+    assert_cases_pass(Release::V1_4, &[Mode::Auto], &[Case::from_seed(7)]);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn source_keeps_mac_from_request_with_ovnkube_master() {
         "agent start; move a4 h1; proxy a4 h3; ping a4 0; send a4 h1 request-for-node; \
          wait 1; talk a4 0 2",
     ];
-    assert_cases_pass(Release::Master, &[Mode::Auto], &cases.map(parse_case));
+    assert_cases_pass(Release::V1_4, &[Mode::Auto], &cases.map(parse_case));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn no_regression_during_redirect() {
         name: name.to_owned(),
         history: text.parse().unwrap(),
     });
-    let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
+    let summary = assert_cases_pass(Release::V1_3, &[Mode::Auto], &cases);
     assert!(
         summary
             .outcomes
@@ -155,7 +155,7 @@ fn followers_see_failover_soon_after_agent_failure() {
              ping a4 0-3; ping gateway6 0-3"
         ))
     });
-    assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
+    assert_cases_pass(Release::V1_3, &[Mode::Auto], &cases);
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn former_holder_that_still_replies_costs_the_host_nothing() {
          move a6 h1; ping a6 1,host; share a6 h2; hang a6 h1; send a6 h2 request-for-node; \
          talk a6 1,host 7",
     );
-    assert_cases_pass(Release::Master, &[Mode::Auto, Mode::Heal], &[case]);
+    assert_cases_pass(Release::V1_4, &[Mode::Auto, Mode::Heal], &[case]);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn row_from_a_repair_costs_nothing_after_the_next_holders_request() {
         "move b6 h1; agent start; talk b6 1,2,host 8; age b6 0,3; move b6 h3; ping b6 2,host; \
          move b6 h2; send b6 h2 unicast-request; ping b6 3,host",
     );
-    assert_cases_pass(Release::LATEST, &[Mode::Heal], &[case]);
+    assert_cases_pass(Release::V1_3, &[Mode::Heal], &[case]);
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn former_holder_that_answers_traffic_does_not_overrule_an_announcement() {
         "agent start; move a4 h1; talk a4 0-3,host 2; share a4 h2; hang a4 h2; hang a4 h1; \
          refuse a4 h1 wrong-answers; miss a4 h2 0,1; talk a4 0-3 15; share a4 h2; talk a4 0-3 5",
     );
-    assert_cases_pass(Release::LATEST, &[Mode::Heal], &[case]);
+    assert_cases_pass(Release::V1_3, &[Mode::Heal], &[case]);
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn static_bindings_do_not_return_to_a_hung_mac() {
 /// Asserts that the history shows no regression, and that with the agent each `talk` that directly
 /// follows a `move` gets replies within `limit`.
 fn assert_moves_heal_within(limit: Duration, history: &str) {
-    let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto], &[parse_case(history)]);
+    let summary = assert_cases_pass(Release::V1_3, &[Mode::Auto], &[parse_case(history)]);
     let outcome = &summary.outcomes[0];
     let is_healed = |outage: &Option<Duration>| outage.is_some_and(|outage| outage <= limit);
     assert!(
@@ -324,7 +324,7 @@ fn assert_moves_heal_within(limit: Duration, history: &str) {
 
 fn assert_no_regression(histories: &[&str]) {
     let cases: Vec<_> = histories.iter().copied().map(parse_case).collect();
-    assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
+    assert_cases_pass(Release::V1_3, &[Mode::Auto], &cases);
 }
 
 fn parse_case(text: &str) -> Case {
@@ -377,7 +377,7 @@ fn judge_detects_missed_announcement() {
 fn diagnoses_match_ping_results() {
     let campaign = Campaign {
         version: OvnVersion::newest(),
-        ovnkube: Release::LATEST,
+        ovnkube: Release::V1_3,
         modes: Vec::new(),
         jobs: 1,
         shrink_timeout: Duration::ZERO,

@@ -184,7 +184,7 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
 
     // OVN-Kubernetes' master branch sets no-flood on both UDN ports itself. On v1.3, the flags
     // belong to the agent.
-    for (release, ovnkube_flag_count) in [(Release::Master, 2), (Release::V1_3, 0)] {
+    for (release, ovnkube_flag_count) in [(Release::V1_4, 2), (Release::V1_3, 0)] {
         rig.lab.set_release(release).unwrap();
         eventually(
             "fallback flows to exist only if the agent owns the flags",

@@ -77,7 +77,7 @@ fn assert_stops_steering(rig: &Rig, reason: &str) {
 
 #[test]
 fn udns_keep_working_when_agent_loses_southbound_or_lock() {
-    for release in [Release::V1_3, Release::Master] {
+    for release in [Release::V1_3, Release::V1_4] {
         let rig = start_rig(release);
         let _agent = start_agent_on_own_sockets(&rig);
         rig.lab.close_second_socket(Daemon::Southbound).unwrap();
@@ -132,7 +132,7 @@ fn hung_southbound_suspends_steering_but_not_shared_lookup() {
 
 #[test]
 fn northbound_outage_suspends_steering_only_for_new_router() {
-    let mut rig = start_rig(Release::Master);
+    let mut rig = start_rig(Release::V1_4);
     let _agent = start_agent_on_own_sockets(&rig);
     rig.lab.close_second_socket(Daemon::Northbound).unwrap();
     let status = rig.wait_for_status("the agent to notice the disconnect", |status| {

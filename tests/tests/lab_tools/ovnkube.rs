@@ -52,7 +52,7 @@ fn leftover_no_flood_flag_breaks_ipv6_on_released_ovnkube() {
         .pods_on_networks([1, 2])
         .start()
         .unwrap();
-    // The lab starts as master, which sets no-flood on both UDN ports. v1.3 leaves the flags alone.
+    // The lab starts as v1.4, which sets no-flood on both UDN ports. v1.3 leaves the flags alone.
     // Clear the first network's flag, so that only the second has a leftover.
     lab.set_release(Release::V1_3).unwrap();
     lab.set_no_flood(Network(1), false).unwrap();

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use neighsteer_tests::dummy_switch::DummySwitch;
 use neighsteer_tests::lab::{
-    BRIDGE, BRIDGE_MAC, Daemon, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Release,
+    BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Release,
 };
 
 const ARP_REQUEST: u16 = 1;
@@ -44,18 +44,39 @@ fn forwarding_matches_recorded_v1_3() {
 }
 
 #[test]
-fn forwarding_matches_recorded_master() {
+fn forwarding_matches_recorded_v1_4() {
     let lab = Lab::builder().udns(5).start().unwrap();
     assert_same_forwarding(&lab, &Bridge::from_recording("without-agent", None));
 }
 
 #[test]
-fn forwarding_matches_recorded_master_with_vlan() {
+fn forwarding_matches_recorded_v1_4_with_vlan() {
     let mut lab = Lab::builder().udns(10).vlan(100).start().unwrap();
     // Add the service first, because the recorded service flows omit the localnet port.
     add_service(&lab, Network::DEFAULT);
     lab.add_secondary_localnet("machines").unwrap();
     assert_same_forwarding(&lab, &Bridge::from_recording("vlan", Some(100)));
+}
+
+#[test]
+fn forwarding_matches_recorded_v1_5_with_its_gate_off_and_on() {
+    let lab = Lab::builder()
+        .release(Release::V1_5)
+        .udns(5)
+        .start()
+        .unwrap();
+    for (flows, directory) in [(FlowSet::Legacy, "v1.5"), (FlowSet::Steering, "v1.5-gate")] {
+        lab.set_flows(flows).unwrap();
+        let mut real = Bridge::from_recording(directory, None);
+        real.flows = real
+            .flows
+            .replace("02:42:ac:12:00:11", &BRIDGE_MAC.to_string())
+            .replace("172.18.0.11", &NODE_IPV4.to_string())
+            .replace("fd00:18::11", &NODE_IPV6.to_string());
+        // With the gate on, a frame reaches at most the uplink, the host and the source.
+        let min_ports = if flows == FlowSet::Legacy { 7 } else { 3 };
+        assert_same_deliveries(&lab, &real, min_ports);
+    }
 }
 
 /// Loads a release's recording, and replaces its service addresses with the lab's.
@@ -79,12 +100,19 @@ fn add_service(lab: &Lab, network: Network) {
 }
 
 fn assert_same_forwarding(lab: &Lab, real: &Bridge) {
+    assert_same_deliveries(lab, real, 7);
+}
+
+fn assert_same_deliveries(lab: &Lab, real: &Bridge, min_ports: usize) {
     let ours = Bridge::from_lab(lab).deliveries();
     let real = real.deliveries();
     assert_eq!(ours.len(), real.len());
 
     // Guard against a trivial match: some frame must fan out to many ports.
-    assert!(real.values().any(|ports| ports.len() > 6), "{real:?}");
+    assert!(
+        real.values().any(|ports| ports.len() >= min_ports),
+        "{real:?}"
+    );
     for (frame, ports) in &real {
         assert_eq!(&ours[frame], ports, "{frame}");
     }

@@ -24,7 +24,7 @@ fn no_regression_on_kernel_datapath() {
     }
     let campaign = Campaign {
         version: OvnVersion::newest(),
-        ovnkube: Release::LATEST,
+        ovnkube: Release::V1_3,
         modes: vec![Mode::Auto],
         jobs: 1,
         shrink_timeout: Duration::ZERO,

@@ -47,7 +47,7 @@ struct Args {
     #[arg(long, value_name = "RELEASE")]
     ovn: Option<OvnVersion>,
     /// OVN-Kubernetes release to model the external bridge on
-    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::V1_3)]
     ovnkube: Release,
     /// The output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]

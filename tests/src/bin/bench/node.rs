@@ -48,8 +48,8 @@ pub(crate) fn reset(lab: &Lab, flows: FlowSet) -> anyhow::Result<()> {
         String::from_utf8_lossy(&output.stderr)
     );
     lab.clear_mac_bindings()?;
-    if flows == FlowSet::Legacy && lab.state().release != Release::Master {
-        // Released versions of OVN-Kubernetes don't clear the no-flood flags set by
+    if flows == FlowSet::Legacy && lab.state().release < Release::V1_4 {
+        // Before v1.4, OVN-Kubernetes doesn't clear the no-flood flags set by
         // `FlowSet::Steering`.
         lab.clear_no_flood()?;
     }

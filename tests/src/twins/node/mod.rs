@@ -129,7 +129,7 @@ impl Node {
             udns: DEFAULT_UDNS,
             has_large_localnet: false,
         };
-        Self::with_size(version, Release::LATEST, mode, size)
+        Self::with_size(version, Release::V1_3, mode, size)
     }
 
     pub(super) fn with_size(

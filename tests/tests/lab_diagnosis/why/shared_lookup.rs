@@ -21,7 +21,7 @@ const HOST: &str = "172.18.0.9";
 fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     let rig = Rig::new(
         Lab::builder()
-            .release(Release::Master)
+            .release(Release::V1_4)
             .udns(2)
             .pods_on_networks([0, 1]),
     );

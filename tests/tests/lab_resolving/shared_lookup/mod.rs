@@ -45,7 +45,7 @@ fn on_two_releases(test: impl Fn(Builder) + Sync) {
 /// Starts a node with a pod in each of the first `size.pods` UDNs, and has each pod resolve its
 /// router.
 fn start_node(builder: Builder, size: NodeSize) -> Rig {
-    let rig = start_node_with(builder.release(Release::LATEST), size);
+    let rig = start_node_with(builder.release(Release::V1_3), size);
     warm_up_pods(&rig, &(1..=size.pods).map(Network).collect::<Vec<_>>());
     rig
 }
