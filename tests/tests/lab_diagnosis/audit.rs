@@ -195,8 +195,8 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
 }
 
 #[test]
-fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
-    let rig = start_node();
+fn upstream_service_bypass_fails_audit_only_if_a_localnet_port_may_miss_the_request() {
+    let mut rig = start_node();
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     // A Service's bypass flow outranks steering and copies requests for its IP to every network.
     let bypasses = ["172.18.0.50", "fd00:18::50"].map(|address| {
@@ -220,12 +220,23 @@ fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
         "output:{},",
         rig.lab.ofport(&Network(1).patch_port()).unwrap()
     );
+    let enlarge = |bypass: &str| bypass.trim().replace(&output, &output.repeat(500));
+    for bypass in &bypasses {
+        ofctl(&rig, "add-flow", &enlarge(bypass));
+        // The host needs no resubmit, so the limit only cuts off routers, which need not answer.
+        let (audits, code) = rig.json_and_code(&["audit"]);
+        assert_eq!(code, Some(EXIT_OK), "{audits}");
+        ofctl(&rig, "add-flow", bypass.trim());
+    }
+
+    // A machine on a localnet network may hold the address.
+    rig.lab.add_secondary_localnet("blue").unwrap();
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    for bypass in &bypasses {
+        ofctl(&rig, "add-flow", bypass.trim());
+    }
     for (bypass, frame) in bypasses.iter().zip(["broadcast-arp", "multicast-ns"]) {
-        ofctl(
-            &rig,
-            "add-flow",
-            &bypass.trim().replace(&output, &output.repeat(500)),
-        );
+        ofctl(&rig, "add-flow", &enlarge(bypass));
         let findings = findings(&rig);
         assert_eq!(
             finding_kinds(&findings),

@@ -35,7 +35,7 @@ use crate::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
         ebpf::no_evidence::why_no_evidence,
         monitor::resubmits::{
-            TraceCache, count_resubmits, count_sample_resubmits, trace_node_requests,
+            TraceCache, count_resubmits, count_sample_resubmits, lost_requests, trace_node_requests,
         },
     },
     cli::{
@@ -58,8 +58,6 @@ const MAX_REPEATS: usize = 3;
 /// How many skipped objects an error message lists.
 const MAX_SKIP_REASONS: usize = 3;
 
-const V0_1_0_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP \
-     replies: this fan-out is not a problem with the node, and upgrading removes it";
 const OBSERVING_NOTE: &str =
     "the agent is not steering, so the fan-out is expected and the exit code is 0";
 
@@ -101,7 +99,7 @@ struct Report {
     /// Whether the bridge is steered but no-flood is intentionally left unset on the followers.
     floods_by_design: bool,
     /// Whether another program steers the bridge and the only findings are that requests for
-    /// service addresses fan out, within the resubmit limit. OVN-Kubernetes keeps the flows for
+    /// service addresses fan out, and still reach the host. OVN-Kubernetes keeps the flows for
     /// these requests (its "ARP bypass") when it does the steering itself.
     has_only_service_fan_out: bool,
 }
@@ -198,9 +196,14 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     let data_source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge_filter = args.bridge.as_deref();
     let mut reports = audit_once(&data_source, bridge_filter).await?;
+    // Fan-out is not a fault if the agent is not meant to prevent it.
+    let is_observing = is_agent_observing(&data_source).await;
+    let has_only_expected_fan_out = |reports: &[Report]| {
+        is_observing && has_faults(reports) && reports.iter().all(has_only_expected_findings)
+    };
     for _ in 0..MAX_REPEATS {
         let is_clean = !has_faults(&reports) && !reports.iter().any(Report::lacks_lease);
-        if is_clean || data_source.bundle().is_some() {
+        if is_clean || has_only_expected_fan_out(&reports) || data_source.bundle().is_some() {
             break;
         }
         sleep(SETTLE_TIME).await;
@@ -219,13 +222,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         }
     }
 
-    // Fan-out is not a fault if the agent is not meant to prevent it.
-    let is_fan_out_expected = has_faults(&reports)
-        && reports.iter().all(has_only_expected_findings)
-        && is_agent_observing(&data_source).await;
-    let is_v0_1_0_limitation = has_faults(&reports)
-        && reports.iter().all(has_only_host_arp_fan_out)
-        && is_agent_v0_1_0(&data_source).await;
+    let is_fan_out_expected = has_only_expected_fan_out(&reports);
 
     let suspensions = if has_faults(&reports) {
         suspension_notes(&data_source).await
@@ -238,18 +235,13 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         print_verdicts(&reports, output)?;
         print(&reports, output)?;
         output.lines("", &suspensions)?;
-        if is_v0_1_0_limitation {
-            writeln!(output)?;
-            writeln!(output, "{V0_1_0_NOTE}")?;
-        }
         if is_fan_out_expected {
             writeln!(output)?;
             writeln!(output, "{OBSERVING_NOTE}")?;
         }
         Ok(())
     })?;
-    let are_faults_expected = is_fan_out_expected || is_v0_1_0_limitation;
-    let has_unexpected_faults = has_faults(&reports) && !are_faults_expected;
+    let has_unexpected_faults = has_faults(&reports) && !is_fan_out_expected;
     Ok(Finding::found_if(has_unexpected_faults))
 }
 
@@ -273,17 +265,6 @@ async fn is_agent_observing(data_source: &Source) -> bool {
     status.is_ok_and(|status| !status.steering_gate)
 }
 
-async fn is_agent_v0_1_0(data_source: &Source) -> bool {
-    let status = data_source
-        .query_agent::<serde_json::Value>(Command::Status)
-        .await;
-    status.is_ok_and(|status| {
-        status
-            .get("version")
-            .is_some_and(|version| version == "0.1.0")
-    })
-}
-
 /// Whether the bridge is either healthy, or unsteered with only `NotSteered` and `FanOut` findings.
 fn has_only_expected_findings(report: &Report) -> bool {
     let audit = &report.audit;
@@ -298,21 +279,6 @@ fn has_only_expected_findings(report: &Report) -> bool {
             )
     };
     report.node_faults.is_empty() && audit.findings.iter().all(is_expected)
-}
-
-/// Whether the bridge is steered and the only findings are fan-out of unicast ARP sent from inside
-/// the node.
-fn has_only_host_arp_fan_out(report: &Report) -> bool {
-    /// The priority of the OVN-Kubernetes flow for the shared MAC. External frames never reach it
-    /// because the steering flows match first.
-    const SHARED_MAC_PRIORITY: u16 = 10;
-    let is_host_arp_fan_out = |finding: &AnyFinding<'_>| match finding {
-        AnyFinding::Bridge(audit::Finding::FanOut(fan_out)) => {
-            fan_out.flow.priority == SHARED_MAC_PRIORITY
-        }
-        _ => false,
-    };
-    report.audit.steered && report.findings().iter().all(is_host_arp_fan_out)
 }
 
 fn has_faults(reports: &[Report]) -> bool {
@@ -364,7 +330,7 @@ async fn audit_once(
         let complete_plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &complete_plan, &installed, resubmit_counts);
         let mut has_only_service_fan_out = false;
-        let mut service_request_costs = Vec::new();
+        let mut lost_service_requests = Vec::new();
         if is_steered_by_others(&installed.flows) {
             // Check the rows mirrored by the other program. Our own rows are covered by
             // `neighsteer bindings`.
@@ -380,23 +346,28 @@ async fn audit_once(
             let row_findings = audit::check_mirrored_rows(group, &rows, &static_rows, now);
             audit.findings.extend(row_findings);
 
-            // ARP requests for service addresses still fan out. That is only a fault once it
-            // exceeds the resubmit limit.
-            let service_requests = audit::bypass_probes(group, &audit.findings);
-            let measured =
-                count_resubmits(group, &installed.names, service_requests, &mut tracer).await;
-            service_request_costs = match measured {
-                Err(error) if error.is::<NotTraced>() => Vec::new(),
-                result => result?,
-            };
-            has_only_service_fan_out = !service_request_costs.is_empty()
-                && !service_request_costs.iter().any(|cost| cost.over_limit);
-            for cost in service_request_costs.iter().filter(|cost| cost.over_limit) {
-                audit.findings.push(audit::Finding::LookupLimit {
-                    frame: cost.frame,
-                    lookups: cost.lookups,
-                });
+            // Requests for service addresses still fan out. No router has to answer them, so the
+            // resubmit limit is a fault only if it keeps them from the host.
+            let requests = audit::bypass_probes(group, &audit.findings);
+            match lost_requests(group, &installed.names, &requests, &mut tracer).await {
+                Err(error) if error.is::<NotTraced>() => {}
+                lost => {
+                    let lost = lost?;
+                    has_only_service_fan_out = !requests.is_empty() && lost.is_empty();
+                    lost_service_requests =
+                        count_resubmits(group, &installed.names, lost, &mut tracer).await?;
+                }
             }
+            audit
+                .findings
+                .extend(
+                    lost_service_requests
+                        .iter()
+                        .map(|cost| audit::Finding::LookupLimit {
+                            frame: cost.frame,
+                            lookups: cost.lookups,
+                        }),
+                );
         }
 
         // Check the port flags, and trace probe frames through the bridge.
@@ -435,7 +406,7 @@ async fn audit_once(
         let verdict = verdict(
             &audit,
             Some((&bridge_state, &traces)),
-            &service_request_costs,
+            &lost_service_requests,
         );
         audit
             .findings
@@ -531,7 +502,7 @@ fn print(reports: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             writeln!(
                 output,
                 "  note: another program steers this bridge and keeps the ARP bypass for \
-                 services; no request exceeds the limit, so this fan-out is not a fault yet"
+                 services; the requests reach the host, so this fan-out is not a fault"
             )?;
         }
         if report.floods_by_design {
