@@ -5,6 +5,7 @@ mod budgets;
 mod egress_ips;
 mod failovers;
 mod faults;
+mod gate;
 mod healthy;
 mod linux_model;
 mod lookups;
