@@ -236,9 +236,14 @@ fn why_fails_for_stopped_host_despite_probe_reply() {
     wait_for_ping_replies(&rig, &[address]);
     ignore_pings(stopped_host.namespace());
     let key = format!("silent-host {address}");
-    provoke_incidents(&rig, [(key.clone(), "answers no packets")], || {
+    let [incident] = provoke_incidents(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
+    // The advice is the same in every mode, so it must not depend on a flag.
+    assert!(
+        !incident["advice"].to_string().contains("--heal"),
+        "{incident}"
+    );
 
     // Without NET_RAW, `why` cannot probe, so it must not claim that the host answers ARP.
     let mut unprivileged = rig.lab.node_netns().command("setpriv");
@@ -454,7 +459,8 @@ fn healing_agent_does_not_advise_healing_for_a_dead_host() {
     wait_for_ping_replies(&rig, &[address]);
     host.namespace().ip("link set eth0 down\n").unwrap();
 
-    let expected = [(format!("silent-host {address}"), "answers no packets")];
+    // The agent's own probes show that the host does not reply to ARP either.
+    let expected = [(format!("no-answer {address}"), "does not answer")];
     let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[address]));
     assert!(
         !incident["advice"].to_string().contains("--heal"),

@@ -21,10 +21,7 @@ use neighsteer_diagnosis::{
 use neighsteer_openflow::{
     flow::InstalledFlow, ids::Port, switch::Switch, unixctl::UnixCtlSession,
 };
-use neighsteer_ovn::model::{
-    rows::Rows,
-    topology::{BridgeGroup, host_endpoint::HostEndpoint},
-};
+use neighsteer_ovn::model::{rows::Rows, topology::BridgeGroup};
 
 /// A source of `ofproto/trace` output: ovs-vswitchd, or a recording in a bundle.
 pub(crate) trait TraceSource {
@@ -130,36 +127,6 @@ pub(crate) async fn count_resubmits(
         });
     }
     Ok(measurements)
-}
-
-/// Returns the requests from the uplink that the resubmit limit keeps from a port that may answer:
-/// the host's, or a localnet port.
-pub(crate) async fn lost_requests(
-    group: &BridgeGroup,
-    names: &PortNames,
-    requests: &[(TrafficKind, Vec<u8>)],
-    control: &mut impl TraceSource,
-) -> anyhow::Result<Vec<(TrafficKind, Vec<u8>)>> {
-    let in_port = Port::Number(group.uplink.ofport);
-    let host = match &group.host {
-        HostEndpoint::Local => &group.bridge,
-        HostEndpoint::Representor { name, .. } => name,
-    };
-    let mut lost = Vec::new();
-    for request @ (_, frame) in requests {
-        let (fields, datapath) = (Fields::from_frame(frame), DatapathPorts::default());
-        let (translation, _) =
-            trace_deliveries(group, names, in_port, &fields, &datapath, control).await?;
-        let mut actions = translation
-            .datapath_actions
-            .iter()
-            .flat_map(|it| it.split(','));
-        let reaches_host = actions.any(|action| action == &**host);
-        if translation.over_limit && !(reaches_host && group.secondary.is_empty()) {
-            lost.push(request.clone());
-        }
-    }
-    Ok(lost)
 }
 
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
