@@ -427,10 +427,11 @@ impl<'a> Examiner<'a> {
             .followers
             .retain(|follower| follower.port == self.router.external_port);
         let rows = match self.data_source {
-            Source::Live { connection, .. } => {
+            // The database compares text, and an IPv6 address has several spellings.
+            Source::Live { connection, .. } if neighbour.is_ipv4() => {
                 live::binding_rows_for(connection, self.model, neighbour).await?
             }
-            Source::Recorded { .. } => {
+            _ => {
                 self.data_source
                     .binding_rows(self.model, [&members])
                     .await?
