@@ -49,6 +49,7 @@ pub(super) fn problems() -> Vec<Value> {
         json!({"databases": {"OVN_Northbound": {"connected": false, "last_error": "refused"}}}),
         json!({"suspended": {"br-ex": "no lock"}, "need": needs_steering}),
         bridge(json!({"converged": false})),
+        bridge(json!({"foreign_flows": ["priority=1"]})),
         bridge(json!({"contended": true})),
         json!({"groups": [{"mac_trouble": "its port has another MAC; to do: restore it"}]}),
         json!({"groups": [{"no_drop": "frames cannot be dropped"}]}),
@@ -94,7 +95,7 @@ pub(super) fn warnings() -> Vec<Value> {
         json!({"nodes": {"strategy": "static", "warnings": ["node a has no MAC"],
             "object_warnings": ["node a has no MAC"],
             "source": {"synced": true, "nodes": {"current": true, "bad_objects": 1}}}}),
-        json!({"steering": [{"foreign_flows": ["priority=1"]}]}),
+        json!({"steering": [{"foreign_flows": ["cookie=0xdeff105, priority=52"]}]}),
         json!({"startup_faults": ["a patch port is missing"]}),
         json!({"limited_routers": ["GR_blue"]}),
     ]

@@ -173,6 +173,14 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
         let message = format!("bridge {bridge} has not converged");
         problems.push(Problem::with_cause(&message, steering.last_error.as_ref()));
     }
+    let foreign_flow_count = steering.foreign_flows.len();
+    if foreign_flow_count > 0 && !steering.is_left_to_ovnkube() {
+        problems.push(Problem::new(format!(
+            "bridge {bridge} is left to another program, which has {} with the same match and \
+             priority as ours",
+            count(foreign_flow_count, "flow")
+        )));
+    }
     if steering.contended {
         problems.push(Problem::new(format!(
             "bridge {bridge} is contended: another program has removed {} of our flows",

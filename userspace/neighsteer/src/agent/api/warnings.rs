@@ -44,19 +44,13 @@ pub(super) fn warnings(status: &AgentStatus) -> Vec<Finding> {
         let text = "the agent is paused, so it neither steers nor heals";
         findings.push(warning(text).with_advice("run `neighsteer resume`"));
     }
-    for steering in status
-        .steering
-        .iter()
-        .filter(|it| !it.foreign_flows.is_empty())
-    {
+    for steering in status.steering.iter().filter(|it| it.is_left_to_ovnkube()) {
         let text = format!(
-            "bridge {} is left to another program, which has {} with the same match and priority as ours",
-            steering.bridge,
-            count(steering.foreign_flows.len(), "flow")
+            "bridge {} is left to another program: OVN-Kubernetes steers it",
+            steering.bridge
         );
-        findings.push(
-            warning(text).with_advice("if that program should steer, replace --steer with --heal"),
-        );
+        findings
+            .push(warning(text).with_advice("if you intended this, replace --steer with --heal"));
     }
     // For an agent that should steer, this is among the problems.
     if !status.should_steer() {

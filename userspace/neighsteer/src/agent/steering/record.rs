@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use neighsteer_ovn::steering::plan::MAX_SERVICE_ADDRESSES;
+use neighsteer_ovn::steering::plan::{MANAGER_COOKIE, MAX_SERVICE_ADDRESSES};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::{
@@ -72,6 +72,16 @@ pub(crate) struct BridgeSteering {
 }
 
 impl BridgeSteering {
+    /// Whether the agent has stepped aside for OVN-Kubernetes' own steering, and not for a stray flow.
+    pub(crate) fn is_left_to_ovnkube(&self) -> bool {
+        let cookie = format!("cookie={MANAGER_COOKIE},");
+        !self.foreign_flows.is_empty()
+            && self
+                .foreign_flows
+                .iter()
+                .all(|flow| flow.starts_with(&cookie))
+    }
+
     /// Returns `true` if there is nothing to report, as is usual for br-int. An idle bridge has
     /// converged, is not steered by anyone, and has had no flow, flag or FDB changes from the agent
     /// since startup.
