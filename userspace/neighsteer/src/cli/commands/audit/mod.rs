@@ -35,7 +35,7 @@ use crate::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
         ebpf::no_evidence::why_no_evidence,
         monitor::resubmits::{
-            TraceCache, count_resubmits, count_sample_resubmits, lost_requests, trace_node_requests,
+            TraceCache, count_resubmits, count_sample_resubmits, trace_node_requests,
         },
     },
     cli::{
@@ -99,7 +99,7 @@ struct Report {
     /// Whether the bridge is steered but no-flood is intentionally left unset on the followers.
     floods_by_design: bool,
     /// Whether another program steers the bridge and the only findings are that requests for
-    /// service addresses fan out, and still reach the host. OVN-Kubernetes keeps the flows for
+    /// service addresses fan out, without a loss. OVN-Kubernetes keeps the flows for
     /// these requests (its "ARP bypass") when it does the steering itself.
     has_only_service_fan_out: bool,
 }
@@ -330,7 +330,7 @@ async fn audit_once(
         let complete_plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &complete_plan, &installed, resubmit_counts);
         let mut has_only_service_fan_out = false;
-        let mut lost_service_requests = Vec::new();
+        let mut service_request_costs = Vec::new();
         if is_steered_by_others(&installed.flows) {
             // Check the rows mirrored by the other program. Our own rows are covered by
             // `neighsteer bindings`.
@@ -346,28 +346,27 @@ async fn audit_once(
             let row_findings = audit::check_mirrored_rows(group, &rows, &static_rows, now);
             audit.findings.extend(row_findings);
 
-            // Requests for service addresses still fan out. No router has to answer them, so the
-            // resubmit limit is a fault only if it keeps them from the host.
-            let requests = audit::bypass_probes(group, &audit.findings);
-            match lost_requests(group, &installed.names, &requests, &mut tracer).await {
-                Err(error) if error.is::<NotTraced>() => {}
-                lost => {
-                    let lost = lost?;
-                    has_only_service_fan_out = !requests.is_empty() && lost.is_empty();
-                    lost_service_requests =
-                        count_resubmits(group, &installed.names, lost, &mut tracer).await?;
-                }
+            // Requests for service addresses still fan out, but no router has to answer them. An
+            // output to the host needs no resubmit, so only localnet ports can miss a request.
+            let service_requests = audit::bypass_probes(group, &audit.findings);
+            let measured =
+                count_resubmits(group, &installed.names, service_requests, &mut tracer).await;
+            service_request_costs = match measured {
+                Err(error) if error.is::<NotTraced>() => Vec::new(),
+                result => result?,
+            };
+            has_only_service_fan_out = !service_request_costs.is_empty();
+            let has_localnet = !group.secondary.is_empty();
+            for cost in service_request_costs
+                .iter()
+                .filter(|cost| cost.over_limit && has_localnet)
+            {
+                has_only_service_fan_out = false;
+                audit.findings.push(audit::Finding::LookupLimit {
+                    frame: cost.frame,
+                    lookups: cost.lookups,
+                });
             }
-            audit
-                .findings
-                .extend(
-                    lost_service_requests
-                        .iter()
-                        .map(|cost| audit::Finding::LookupLimit {
-                            frame: cost.frame,
-                            lookups: cost.lookups,
-                        }),
-                );
         }
 
         // Check the port flags, and trace probe frames through the bridge.
@@ -406,7 +405,7 @@ async fn audit_once(
         let verdict = verdict(
             &audit,
             Some((&bridge_state, &traces)),
-            &lost_service_requests,
+            &service_request_costs,
         );
         audit
             .findings
@@ -502,7 +501,7 @@ fn print(reports: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             writeln!(
                 output,
                 "  note: another program steers this bridge and keeps the ARP bypass for \
-                 services; the requests reach the host, so this fan-out is not a fault"
+                 services; no router has to answer these requests, so this fan-out is not a fault"
             )?;
         }
         if report.floods_by_design {
