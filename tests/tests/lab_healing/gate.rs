@@ -12,7 +12,6 @@ use neighsteer_tests::{
     healing::{OTHER_MAC, agent_with_assignments, heal_each_fault, healing_agent},
     lab::{BRIDGE, FlowSet, Lab, Network, OvnVersion, Release},
     rig::{Rig, eventually, is_steered},
-    tools::run_checked,
 };
 
 use crate::assert_no_incident;
@@ -125,9 +124,10 @@ fn steering_passes_to_the_gate_and_back_and_the_leftover_rows_can_be_removed() {
     wait_for_health(&rig, "OK");
 
     // This is the rollout page's step. The node has another MAC by now.
-    let listing = run_checked(&mut rig.command(&["cleanup", "--dry-run"]));
-    for line in listing.lines().filter(|line| line.contains(node)) {
-        let (command, _comment) = line.split_once('#').unwrap();
+    let listing = rig.json(&["cleanup", "--dry-run"]);
+    let rows = listing["static_bindings_not_ours"].as_array().unwrap();
+    for row in rows.iter().filter(|row| row["ip"] == node) {
+        let command = row["command"].as_str().unwrap();
         rig.nbctl(&command.split_whitespace().skip(1).collect::<Vec<_>>());
     }
     rig.lab.sync().unwrap();
