@@ -25,9 +25,8 @@ const READ_SIZE: usize = 64 * 1024;
 /// largest node, and amounts to a few hundred MB.
 const MAX_ENTRIES: usize = 500_000;
 
-/// How long the connection may be idle before we send an echo request. Each one runs the main loop
-/// of ovs-vswitchd, and an exit of that daemon closes the socket anyway.
-const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long the connection may be idle before we send an echo request.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The bridge's error reply to one request.
 pub(crate) struct Rejection {

@@ -157,28 +157,20 @@ impl Poller {
             // Run midway between counter reads, so that the FDB is only compared with frames that
             // predate it.
             sleep(PERIOD / 2).await;
-            let mut meter_stats = SwitchStats::default();
-            let read_meters = async {
-                if may_read_meters {
-                    switch::read_meters(
-                        &mut readers.meters,
-                        &run_directory,
-                        &integration,
-                        previous_drops.as_ref(),
-                        &mut meter_stats,
-                    )
-                    .await;
-                }
-            };
-            // One iteration of ovs-vswitchd's main loop serves both requests.
-            let read_fdbs = readers.fdb.read(&run_directory, &bridges, may_dump_fdb);
-            let (fdb_stats, ()) = tokio::join!(read_fdbs, read_meters);
-            let mut stats = SwitchStats {
-                fdbs: fdb_stats.fdbs,
-                fdb_error: fdb_stats.fdb_error,
-                ..meter_stats
-            };
-            stats.costs.extend(fdb_stats.costs);
+            let mut stats = readers
+                .fdb
+                .read(&run_directory, &bridges, may_dump_fdb)
+                .await;
+            if may_read_meters {
+                switch::read_meters(
+                    &mut readers.meters,
+                    &run_directory,
+                    &integration,
+                    previous_drops.as_ref(),
+                    &mut stats,
+                )
+                .await;
+            }
             let scopes = scopes.borrow().clone();
             if !scopes.is_empty() {
                 let cost = stats.costs.entry(Read::Services).or_default();

@@ -46,7 +46,7 @@ const RETRY: Backoff = Backoff {
 /// How long to keep serving requests and replies after deleting the lease, since datapath flows
 /// take a moment to disappear.
 const LINGER: Duration = Duration::from_millis(100);
-const METER_INTERVAL: Duration = Duration::from_secs(15);
+const METER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One connection per controller ID, so that one kind of packet-in can't crowd out another.
 struct Connections {
