@@ -1,5 +1,9 @@
 //! The mirror's state machine. It consumes row updates and group membership changes, and produces
 //! OVSDB transactions.
+//!
+//! It stores no pending writes. It remembers which neighbours to evaluate, and decides what each
+//! follower's row needs when it builds a transaction. Each place where a row can wait is a field of
+//! [`Mirror`], and is bounded by the number of neighbours, rows or routers.
 
 #[cfg(test)]
 mod tests;
