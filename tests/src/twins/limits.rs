@@ -3,7 +3,7 @@
 //!
 //! Each `Limit` is one known limitation. It only excuses loss for as long as its cause persists,
 //! and only [`Limit::SilentMove`] and [`Limit::AsLinux`] apply to the source, to the host, and to
-//! an agent that only heals. docs/contributing/twins.md lists them all.
+//! an agent that only heals. `excuse.rs` lists them all.
 //!
 //! `with` is the lab with the agent, and `without` is the baseline lab. A stray frame claims an
 //! address that its sender does not own. docs/contributing/architecture.md defines the other terms.
