@@ -27,8 +27,8 @@ pub(super) enum Fault {
     Recovery,
 }
 
-/// Why a packet may be lost, although the Linux host delivers it. `docs/limits.md` and
-/// `docs/reference/corner-cases.md` tell users of these.
+/// Why a packet may be lost, although the Linux host delivers it. `docs/limits.md` tells users
+/// the main ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Exception {
     // The packet goes to a wrong MAC that replies.
