@@ -91,7 +91,7 @@ mod tests {
             ROLL_BACK,
         ];
         assert_documented("Roll out", rollout, &[&steps[..], &REMOVE].concat());
-        let upgrades = include_str!("../../../../docs/reference/upgrades.md");
+        let upgrades = include_str!("../../../../deploy/helm/neighsteer/README.md");
         assert_documented("Upgrades", upgrades, &[MAKE_ROOM]);
         let chart = include_str!("../../../../deploy/helm/neighsteer/README.md");
         let steps = [&[INSTALL, UPGRADE, ROLL_BACK][..], &REMOVE].concat();
