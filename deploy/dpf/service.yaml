@@ -1,4 +1,4 @@
-# neighsteer as a service of NVIDIA's DPF: see docs/reference/platforms.md. Replace REGISTRY and VERSION.
+# neighsteer as a service of NVIDIA's DPF: see docs/install.md#nvidia-dpf. Replace REGISTRY and VERSION.
 apiVersion: svc.dpu.nvidia.com/v1alpha1
 kind: DPUServiceCredentialRequest
 metadata:
