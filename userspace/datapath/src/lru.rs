@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn sizes_grow_with_cpus() {
-        // The sizes of `neighbours`, `requests` and `last_macs`, as in docs/reference/bpftool.md.
+        // The sizes of `neighbours`, `requests` and `last_macs`.
         for (cpus, expected) in [
             (2, [16_384, 4_096, 16_384]),
             (16, [16_384, 4_096, 16_384]),

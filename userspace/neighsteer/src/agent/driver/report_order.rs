@@ -2,6 +2,8 @@
 //!
 //! If the row came first, the followers would copy a stray reply's MAC from it, and the reply would
 //! then conflict with no MAC.
+//!
+//! Nothing waits for a stray request or NS, so on an overloaded node its row can still come first.
 
 use std::time::Duration;
 

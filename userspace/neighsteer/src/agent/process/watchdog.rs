@@ -2,6 +2,7 @@
 //!
 //! Most tasks share one thread, so a task that blocks or never yields also stalls the main loop.
 //! Awaiting another program does not trigger the watchdog; those waits have their own timeouts.
+//! A few waits in the kernel resist even SIGKILL, and the next agent starts only after they end.
 
 use std::{
     fs, io,

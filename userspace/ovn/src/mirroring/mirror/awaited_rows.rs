@@ -3,6 +3,9 @@
 //! The resolver handles these requests and reports them here. This stops the mirror from inserting
 //! a duplicate row, and lets incidents report routers whose row never appears. A *copy* is a row
 //! that the mirror writes for a follower, based on the source's row.
+//!
+//! One race remains: if a new router requests a neighbour just as the mirror copies it to all
+//! followers, ovn-controller can log a failed transaction, and recompute.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
