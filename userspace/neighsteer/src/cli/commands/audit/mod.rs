@@ -58,6 +58,8 @@ const MAX_REPEATS: usize = 3;
 /// How many skipped objects an error message lists.
 const MAX_SKIP_REASONS: usize = 3;
 
+const V0_1_0_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP \
+     replies: this fan-out is not a problem with the node, and upgrading removes it";
 const OBSERVING_NOTE: &str =
     "the agent is not steering, so the fan-out is expected and the exit code is 0";
 
@@ -223,6 +225,10 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     }
 
     let is_fan_out_expected = has_only_expected_fan_out(&reports);
+    // A healthy bundle of 0.1.0 has this fan-out.
+    let is_v0_1_0_limitation = has_faults(&reports)
+        && reports.iter().all(has_only_host_arp_fan_out)
+        && is_agent_v0_1_0(&data_source).await;
 
     let suspensions = if has_faults(&reports) {
         suspension_notes(&data_source).await
@@ -235,13 +241,18 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         print_verdicts(&reports, output)?;
         print(&reports, output)?;
         output.lines("", &suspensions)?;
+        if is_v0_1_0_limitation {
+            writeln!(output)?;
+            writeln!(output, "{V0_1_0_NOTE}")?;
+        }
         if is_fan_out_expected {
             writeln!(output)?;
             writeln!(output, "{OBSERVING_NOTE}")?;
         }
         Ok(())
     })?;
-    let has_unexpected_faults = has_faults(&reports) && !is_fan_out_expected;
+    let are_faults_expected = is_fan_out_expected || is_v0_1_0_limitation;
+    let has_unexpected_faults = has_faults(&reports) && !are_faults_expected;
     Ok(Finding::found_if(has_unexpected_faults))
 }
 
@@ -265,6 +276,17 @@ async fn is_agent_observing(data_source: &Source) -> bool {
     status.is_ok_and(|status| !status.steering_gate)
 }
 
+async fn is_agent_v0_1_0(data_source: &Source) -> bool {
+    let status = data_source
+        .query_agent::<serde_json::Value>(Command::Status)
+        .await;
+    status.is_ok_and(|status| {
+        status
+            .get("version")
+            .is_some_and(|version| version == "0.1.0")
+    })
+}
+
 /// Whether the bridge is either healthy, or unsteered with only `NotSteered` and `FanOut` findings.
 fn has_only_expected_findings(report: &Report) -> bool {
     let audit = &report.audit;
@@ -279,6 +301,21 @@ fn has_only_expected_findings(report: &Report) -> bool {
             )
     };
     report.node_faults.is_empty() && audit.findings.iter().all(is_expected)
+}
+
+/// Whether the bridge is steered and the only findings are fan-out of unicast ARP sent from inside
+/// the node.
+fn has_only_host_arp_fan_out(report: &Report) -> bool {
+    /// The priority of the OVN-Kubernetes flow for the shared MAC. External frames never reach it
+    /// because the steering flows match first.
+    const SHARED_MAC_PRIORITY: u16 = 10;
+    let is_host_arp_fan_out = |finding: &AnyFinding<'_>| match finding {
+        AnyFinding::Bridge(audit::Finding::FanOut(fan_out)) => {
+            fan_out.flow.priority == SHARED_MAC_PRIORITY
+        }
+        _ => false,
+    };
+    report.audit.steered && report.findings().iter().all(is_host_arp_fan_out)
 }
 
 fn has_faults(reports: &[Report]) -> bool {
