@@ -111,7 +111,7 @@ spec:
             seLinuxOptions:
               type: spc_t
             seccompProfile:
-              type: Unconfined
+              type: RuntimeDefault
           resources:
             limits:
               memory: 512Mi

@@ -59,8 +59,11 @@ pub enum DatapathError {
          and CAP_NET_ADMIN"
     )]
     Permission,
-    /// The kernel does not support BTF.
-    #[error("the kernel has no BTF support: it needs CONFIG_BPF_SYSCALL and CONFIG_DEBUG_INFO_BTF")]
+    /// The probe for BTF failed, which it also does if `bpf()` is forbidden.
+    #[error(
+        "cannot load BTF: the kernel needs CONFIG_BPF_SYSCALL and CONFIG_DEBUG_INFO_BTF, and a \
+         container's seccomp profile must allow the system call bpf"
+    )]
     NoBtf,
     /// The object and this binary were built from different sources.
     #[error(

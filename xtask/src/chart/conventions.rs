@@ -88,7 +88,7 @@ impl Chart<'_> {
             "serviceAccount": { "create": false, "name": "mine" },
             "podAnnotations": { "note": "a" },
             "podLabels": { "team": "net" },
-            "podSecurityContext": { "seccompProfile": { "type": "RuntimeDefault" } },
+            "podSecurityContext": { "seccompProfile": { "type": "Unconfined" } },
             "securityContext": { "readOnlyRootFilesystem": false, "capabilities": { "add": ["SYS_NICE"] } },
             "livenessProbe": { "httpGet": { "port": "http" }, "periodSeconds": 7 },
             "readinessProbe": { "exec": { "command": ["neighsteer", "status"] } },
@@ -115,7 +115,7 @@ impl Chart<'_> {
             ("spec/serviceAccountName", json!("mine")),
             (
                 "spec/securityContext/seccompProfile/type",
-                json!("RuntimeDefault"),
+                json!("Unconfined"),
             ),
             // The user's volume follows the chart's own four.
             ("spec/volumes/4/name", json!("tls")),
@@ -134,10 +134,7 @@ impl Chart<'_> {
             ("resources/limits/memory", json!("768Mi")),
             ("resources/requests/memory", json!("64Mi")),
             ("securityContext/readOnlyRootFilesystem", json!(false)),
-            (
-                "securityContext/seccompProfile/type",
-                json!("RuntimeDefault"),
-            ),
+            ("securityContext/seccompProfile/type", json!("Unconfined")),
             (
                 "securityContext/capabilities/add",
                 json!(["BPF", "NET_ADMIN", "NET_RAW", "PERFMON", "SYS_NICE"]),

@@ -62,6 +62,22 @@ impl Helm {
         values: &[Values],
         suffix: &str,
     ) -> anyhow::Result<String> {
+        let output = exec::capture(&mut self.template(chart, values))?;
+        Ok(manifest(&output, suffix))
+    }
+
+    /// Renders every template for a cluster that has this version of Kubernetes.
+    pub(crate) fn render_for(
+        &self,
+        kubernetes: &str,
+        chart: &Path,
+        values: &[Values],
+    ) -> anyhow::Result<String> {
+        let mut helm = self.template(chart, values);
+        exec::capture(helm.args(["--kube-version", kubernetes]))
+    }
+
+    fn template(&self, chart: &Path, values: &[Values]) -> Command {
         let mut helm = Command::new(&self.binary);
         helm.args(["template", "--namespace=ovn-kubernetes", "neighsteer"]);
         helm.arg(chart);
@@ -71,7 +87,7 @@ impl Helm {
                 Values::Json(object) => helm.arg("--set-json").arg(object.to_string()),
             };
         }
-        Ok(manifest(&exec::capture(&mut helm)?, suffix))
+        helm
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     ignored_values_are_reported(chart)?;
     requests_stay_within_limits(chart)?;
     agent_stays_unconfined(chart)?;
+    seccomp_is_on_where_it_allows_bpf(chart)?;
     tag_resolves_to_intended_image(chart)?;
     names_stay_strings(chart)?;
     missing_token_warns(chart)?;
@@ -111,14 +112,12 @@ fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
     expect_warning(chart, &low_limit, "above its limit of 5m")
 }
 
-/// The agent runs without AppArmor and seccomp profiles, and with SELinux's privileged container
+/// The agent runs without an AppArmor profile, and with SELinux's privileged container
 /// type, `spc_t`. Setting a profile must warn, and setting an SELinux level must keep that type.
 fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
     for context in ["podSecurityContext", "securityContext"] {
-        for profile in ["appArmorProfile", "seccompProfile"] {
-            let values = json!({ context: { profile: { "type": "RuntimeDefault" } } });
-            expect_warning(chart, &values, &format!("{profile}.type=RuntimeDefault"))?;
-        }
+        let profile = json!({ context: { "appArmorProfile": { "type": "RuntimeDefault" } } });
+        expect_warning(chart, &profile, "appArmorProfile.type=RuntimeDefault")?;
         let level = json!({ context: { "seLinuxOptions": { "level": "s0" } } });
         let merged = json!({ "level": "s0", "type": "spc_t" });
         chart.expect_fields(
@@ -127,6 +126,29 @@ fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
             &[("securityContext/seLinuxOptions", merged)],
         )?;
         expect_no_warning(chart, &level)?;
+    }
+    Ok(())
+}
+
+/// OpenShift 4.17 has Kubernetes 1.30, and a CRI-O whose default profile would stop the agent.
+fn seccomp_is_on_where_it_allows_bpf(chart: &Chart) -> anyhow::Result<()> {
+    let asked = json!({ "podSecurityContext": { "seccompProfile": { "type": "RuntimeDefault" } } });
+    for (kubernetes, is_allowed) in [
+        ("v1.30.14", false),
+        ("v1.32.9", false),
+        ("v1.33.0-eks-1", true),
+    ] {
+        let default = chart.helm.render_for(kubernetes, chart.path, &[])?;
+        ensure!(
+            default.contains("type: RuntimeDefault") == is_allowed,
+            "the default seccomp profile is wrong for Kubernetes {kubernetes}"
+        );
+        let values = [Values::Json(asked.clone())];
+        let confined = chart.helm.render_for(kubernetes, chart.path, &values)?;
+        ensure!(
+            confined.contains("# WARNING: seccompProfile") != is_allowed,
+            "the warning about seccomp is wrong for Kubernetes {kubernetes}"
+        );
     }
     Ok(())
 }

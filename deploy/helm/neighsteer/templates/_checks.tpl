@@ -42,7 +42,11 @@
 {{- if or $context.runAsNonRoot $context.runAsUser }}
 {{- $warnings = append $warnings "the agent must run as root to get its capabilities: remove runAsNonRoot and runAsUser" }}
 {{- end }}
-{{- range $key, $confined := dict "appArmorProfile" "RuntimeDefault" "seccompProfile" "RuntimeDefault" "seLinuxOptions" "container_t" }}
+{{- $profiles := dict "appArmorProfile" "RuntimeDefault" "seLinuxOptions" "container_t" }}
+{{- if eq .Values._derived.seccomp "Unconfined" }}
+{{- $_ := set $profiles "seccompProfile" "RuntimeDefault" }}
+{{- end }}
+{{- range $key, $confined := $profiles }}
 {{- if eq (toString (get $context $key | default dict).type) $confined }}
 {{- $warnings = append $warnings (printf "%s.type=%s can keep the agent from loading or pinning its eBPF programs: remove it" $key $confined) }}
 {{- end }}

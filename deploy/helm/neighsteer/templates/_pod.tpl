@@ -220,9 +220,9 @@ runAsUser: 0
 privileged: false
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
-# The default profiles of containerd and CRI-O forbid to write to /sys/fs/bpf, or to load programs without CAP_SYS_ADMIN.
+# The default AppArmor profiles of containerd and CRI-O forbid to write to /sys/fs/bpf.
 appArmorProfile: { type: Unconfined }
-seccompProfile: { type: Unconfined }
+seccompProfile: { type: {{ ._derived.seccomp }} }
 seLinuxOptions: { type: spc_t }
 capabilities:
   drop: ["ALL"]
