@@ -57,7 +57,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.8.0
+          image: neighsteer:0.9.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:

@@ -54,7 +54,7 @@ spec:
       terminationGracePeriodSeconds: 10
       initContainers:
         - name: cleanup
-          image: neighsteer:0.8.0
+          image: neighsteer:0.9.0
           imagePullPolicy: IfNotPresent
           args: ["cleanup", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -98,7 +98,7 @@ spec:
             - { name: state, mountPath: /run/neighsteer }
       containers:
         - name: agent
-          image: neighsteer:0.8.0
+          image: neighsteer:0.9.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
