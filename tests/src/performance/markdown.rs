@@ -6,11 +6,9 @@ use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
     SCENARIOS, Scenario, chart,
-    figure::format_number,
     run::{DOCS_DIR, Run},
-    scenarios::{README_CHARTS, SUMMARY_ROWS},
+    scenarios::README_CHARTS,
     table::{LEGEND, Table, tables},
-    variant,
 };
 
 const METHOD_INTRO: &str = "\
@@ -28,7 +26,7 @@ const VARIANTS_TABLE: &str = "\
 | neighsteer (observer) | An agent that does not steer |
 | neighsteer (asked) | The agent with `--mirror asked` |
 | neighsteer (rows alone) | The agent with `--no-redirect` |
-| reference mirror | The benchmark's own model of the mirror in newer sources of OVN-Kubernetes. The model monitors whole tables, and writes one transaction for each neighbour. One worker handles new neighbours, and one handles refreshes |
+| reference mirror | The benchmark's own model of the mirror in OVN-Kubernetes v1.5. The model monitors whole tables, and writes one transaction for each neighbour. One worker handles new neighbours, and one handles refreshes |
 ";
 
 const HTML_HEAD: &str = r#"<!doctype html>
@@ -89,7 +87,6 @@ fn report(
         writeln!(text, "**{warning}**\n")?;
     }
     write_version(&mut text, run)?;
-    write_summary(&mut text, run)?;
 
     write!(text, "## Method\n\n{intro}| | |\n| --- | --- |\n")?;
     for (name, value) in run.metadata() {
@@ -150,55 +147,6 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
         write!(text, " Scenarios kept from {revision}: {scenarios}.")?;
     }
     writeln!(text, "\n")
-}
-
-/// Writes a table that compares the default settings with the alternatives, at the largest size of
-/// each chart.
-fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
-    let all_tables: Vec<_> = SCENARIOS
-        .iter()
-        .flat_map(|scenario| tables(run, scenario))
-        .collect();
-    let rows = SUMMARY_ROWS.iter().filter_map(|(chart, title)| {
-        let table = all_tables.iter().find(|table| table.chart.name == *chart)?;
-        summary_row(title, table)
-    });
-
-    let rows: String = rows.collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    writeln!(
-        text,
-        "| Median | UDNs | Default settings | No agent | Reference mirror |\n|{}\n{rows}",
-        " --- |".repeat(5)
-    )?;
-    writeln!(
-        text,
-        "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. \
-         Without an agent, single pings and the 24 connections come from the default network.\n"
-    )
-}
-
-/// Formats a summary row from the table's last column. Returns `None` if that column is not a size
-/// or has no figure for the default settings.
-fn summary_row(title: &str, table: &Table<'_>) -> Option<String> {
-    let largest = table.columns.last()?;
-    let cell = |variant| {
-        let figure = table.get(variant, largest)?;
-        let value = figure
-            .median
-            .map(|median| format!("{} {}", format_number(median), figure.unit));
-        Some(escape(&value.unwrap_or_else(|| figure.missing_median())))
-    };
-    let with_agent = cell(variant::DEFAULT)?;
-    let dash = || "–".to_owned();
-    let without_agent = cell(variant::NO_AGENT).unwrap_or_else(dash);
-    let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
-    Some(format!(
-        "| {title} | {} | {with_agent} | {without_agent} | {reference} |\n",
-        largest.size()?
-    ))
 }
 
 fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {

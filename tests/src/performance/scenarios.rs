@@ -64,35 +64,6 @@ const UDNS: &str = "UDNs";
 const FLOWS: &str = "flows × CPUs";
 const STATIC_BINDINGS: &str = "static bindings";
 
-/// The rows of the report's summary table, as `(chart name, standalone title)`.
-pub(super) const SUMMARY_ROWS: [(&str, &str); 10] = [
-    ("lookups", "Resubmits for one ARP reply"),
-    ("ping-new", "First ping to a new neighbour"),
-    (
-        "ping-paired",
-        "First ping to a new neighbour, with alternating pings",
-    ),
-    ("ping-together", "14 connections at once to a new neighbour"),
-    (
-        "ping-many",
-        "Slowest connection to 24 new neighbours at once",
-    ),
-    (
-        "ping-known",
-        "First ping to a neighbour that the node knows",
-    ),
-    ("ping-churn", "First ping while services change"),
-    ("failover", "Time until a pod sends to a gateway's new MAC"),
-    (
-        "vswitchd-cpu",
-        "ovs-vswitchd CPU for 1,000 replies of known neighbours",
-    ),
-    (
-        "vswitchd-cpu-new",
-        "ovs-vswitchd CPU for 1,000 new neighbours",
-    ),
-];
-
 /// The charts shown in README.md.
 pub(super) const README_CHARTS: [&str; 4] =
     ["lookups", "vswitchd-cpu", "vswitchd-cpu-new", "failover"];
