@@ -330,7 +330,7 @@ pub(super) fn check_steering(
     } else if foreign_count > 0 && should_steer {
         (
             format!("another program has {foreign_flows} with the same match and priority as ours"),
-            "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: \
+            "replace --steer with --heal, or turn steering off in that program (ovnkube: \
              --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
     } else if is_unsteered && should_steer {
