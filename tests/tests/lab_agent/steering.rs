@@ -177,6 +177,23 @@ fn foreign_flows_are_left_untouched() {
 }
 
 #[test]
+fn diff_shows_the_stray_flow_that_keeps_the_agent_from_steering() {
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(1));
+    let stray =
+        format!("cookie=0xbad,priority=52,in_port=1,dl_dst={BRIDGE_MAC},arp,actions=NORMAL");
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&stray]).unwrap();
+    let _agent = rig.agent(&STEER);
+    rig.wait_for_bridge("the agent to stand down", |bridge| {
+        bridge["standing_down"] == true
+    });
+
+    let diff = rig.run(&["flows", "--diff"]);
+    let text = String::from_utf8_lossy(&diff.stdout);
+    assert_eq!(diff.status.code(), Some(1), "{text}");
+    assert!(text.contains("\n!cookie=0xbad,"), "{text}");
+}
+
+#[test]
 fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
     let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
     rig.remove_ovnkube_flows();

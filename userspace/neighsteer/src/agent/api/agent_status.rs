@@ -284,10 +284,10 @@ impl AgentStatus {
     }
 
     /// Whether the agent wants no flows on `bridge`: it observes, is paused, or leaves the bridge
-    /// to another program.
+    /// to OVN-Kubernetes. A stray flow only blocks the flows that it wants.
     pub(crate) fn leaves_alone(&self, bridge: &str) -> bool {
         let mut bridges = self.steering.iter();
-        !self.should_steer() || bridges.any(|it| *it.bridge == *bridge && it.standing_down)
+        !self.should_steer() || bridges.any(|it| *it.bridge == *bridge && it.is_left_to_ovnkube())
     }
 
     /// Whether the steering gate is on and the agent is not paused.

@@ -58,8 +58,8 @@ pub(crate) struct FlowsArgs {
     /// bridges that ovnkube-node does not manage
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
-    /// Compare with the installed flows. If the running agent does not steer a bridge, no flows
-    /// are desired there. Missing flows are marked with +, and unwanted ones with -.
+    /// Compare with the installed flows. If the running agent observes, is paused or leaves a bridge
+    /// to OVN-Kubernetes, no flows are desired there. Missing flows are marked with +, and unwanted ones with -.
     /// Another program's flow is marked with ! if it has the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
