@@ -187,10 +187,28 @@ fn diff_shows_the_stray_flow_that_keeps_the_agent_from_steering() {
         bridge["standing_down"] == true
     });
 
-    let diff = rig.run(&["flows", "--diff"]);
+    let diff = rig.query(&["flows", "--diff"]).output().unwrap();
     let text = String::from_utf8_lossy(&diff.stdout);
     assert_eq!(diff.status.code(), Some(1), "{text}");
     assert!(text.contains("\n!cookie=0xbad,"), "{text}");
+}
+
+#[test]
+fn diff_accepts_the_fan_out_of_an_agent_that_owns_the_bridge_and_does_not_steer() {
+    let rig = Rig::new(Lab::builder().run_manager(false).udns(2));
+    rig.remove_ovnkube_flows();
+    let _agent = rig.agent(&["--flows=complete"]);
+    rig.wait_for_bridge("the fan-out to be installed", |bridge| {
+        bridge["converged"] == true && bridge["flows"] != 0
+    });
+
+    let diff = rig
+        .query(&["flows", "--diff", "--flows=complete"])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&diff.stdout);
+    assert!(diff.status.success(), "{text}");
+    assert!(text.contains("no difference in"), "{text}");
 }
 
 #[test]

@@ -283,7 +283,7 @@ impl AgentStatus {
         self.need.as_ref()?.get(bridge)?.no_evidence
     }
 
-    /// Whether the agent wants no flows on `bridge`: it observes, is paused, or leaves the bridge
+    /// Whether the agent wants no steering on `bridge`: it observes, is paused, or leaves the bridge
     /// to OVN-Kubernetes. A stray flow only blocks the flows that it wants.
     pub(crate) fn leaves_alone(&self, bridge: &str) -> bool {
         let mut bridges = self.steering.iter();

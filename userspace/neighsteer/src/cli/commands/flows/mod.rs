@@ -59,7 +59,7 @@ pub(crate) struct FlowsArgs {
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
     /// Compare with the installed flows. If the running agent observes, is paused or leaves a bridge
-    /// to OVN-Kubernetes, no flows are desired there. Missing flows are marked with +, and unwanted ones with -.
+    /// to OVN-Kubernetes, no steering flows are desired there. Missing flows are marked with +, and unwanted ones with -.
     /// Another program's flow is marked with ! if it has the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
@@ -109,8 +109,12 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     }
     let groups = select_groups(model.topology(), args.bridge.as_deref())?;
     let dump_flows = async |bridge: &str| switch.dump_flows(bridge, None).await;
-    let mut bridges = plan_bridges(&groups, args.flows, args.diff, dump_flows).await?;
-    for entry in bridges.iter_mut().filter(|entry| !is_wanted(&entry.bridge)) {
+    let should_steer = status.as_ref().is_none_or(AgentStatus::should_steer);
+    let mut bridges =
+        plan_bridges(&groups, should_steer, args.flows, args.diff, dump_flows).await?;
+    // Without steering, the plan is already empty, except for the fan-out of `--flows complete`.
+    let is_left_to_ovnkube = |entry: &&mut BridgeFlows| should_steer && !is_wanted(&entry.bridge);
+    for entry in bridges.iter_mut().filter(is_left_to_ovnkube) {
         entry.flows.clear();
         entry.changes = Some(diff(&[], &entry.installed));
     }
@@ -130,20 +134,16 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
 
 async fn plan_bridges(
     groups: &[&BridgeGroup],
+    should_steer: bool,
     install: Install,
     compare: bool,
     dump_flows: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
 ) -> anyhow::Result<Vec<BridgeFlows>> {
-    // Plan as if steering were on.
     let network_segmentation = true;
-    let disable_udn_arp_ndp_flood = true;
+    let gates = Gates::new(network_segmentation, should_steer)?;
     let mut bridges = Vec::new();
     for group in groups {
-        let plan = plan(
-            group,
-            Gates::new(network_segmentation, disable_udn_arp_ndp_flood)?,
-            install,
-        );
+        let plan = plan(group, gates, install);
         let installed = match dump_flows(&plan.bridge).await {
             // A diff needs the installed flows, but a plain listing can go on without them.
             Err(error) if !compare => {

@@ -41,7 +41,8 @@ async fn run_flows(compare: bool, format: Format, installed: &str) -> Outcome {
     let dump_flows = async |_: &str| Ok(installed.clone());
     let mut bytes = Vec::new();
     let mut output = Output::new(format, &mut bytes);
-    let bridges = plan_bridges(&groups, Install::Overlay, compare, dump_flows).await;
+    let should_steer = true;
+    let bridges = plan_bridges(&groups, should_steer, Install::Overlay, compare, dump_flows).await;
     let finding = show(&bridges.unwrap(), &mut output);
     let differs = finding.unwrap() == Finding::Found;
     let text = String::from_utf8(bytes).unwrap();
