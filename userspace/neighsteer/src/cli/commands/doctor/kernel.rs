@@ -57,6 +57,10 @@ fn check_program(report: &mut Report, hook: Hook) {
             "run `doctor` with the agent's privileges; if the agent lacks them too, use \
              --datapath none"
         }
+        (DatapathError::NoBtf, _) => {
+            "in a pod, set seccompProfile.type to Unconfined; otherwise use another kernel, or pass \
+             --datapath none"
+        }
         (_, Hook::Tc) => {
             "use another kernel, or pass --datapath none; the agent will still steer, but it will \
              see no frames and detect few incidents"
