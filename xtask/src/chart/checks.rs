@@ -112,6 +112,7 @@ pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Resul
         json!({ "neighsteer-node": { "updateStrategie": "OnDelete" } }),
         json!({ "updateStrategy": "OnDelete" }),
         json!({ "monitorng": {} }),
+        json!({ "securityContext": { "seccompProfile": "Unconfined" } }),
     ];
     let missing_segmentation =
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });

@@ -135,7 +135,7 @@ fn seccomp_is_on_where_it_allows_bpf(chart: &Chart) -> anyhow::Result<()> {
     let asked = json!({ "podSecurityContext": { "seccompProfile": { "type": "RuntimeDefault" } } });
     for (kubernetes, is_allowed) in [
         ("v1.30.14", false),
-        ("v1.32.9", false),
+        ("1.32+", false),
         ("v1.33.0-eks-1", true),
     ] {
         let default = chart.helm.render_for(kubernetes, chart.path, &[])?;

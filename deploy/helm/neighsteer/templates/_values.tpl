@@ -5,7 +5,8 @@
 {{- if not (kindIs "map" .Values._derived) }}
 {{- $_ := set .Values "_derived" (dict "warnings" list) }}
 {{- /* Before 1.31, CRI-O's default seccomp profile forbids bpf() without CAP_SYS_ADMIN. OpenShift's nodes can be two versions behind. */}}
-{{- $_ := set .Values._derived "seccomp" (semverCompare ">=1.33-0" .Capabilities.KubeVersion.Version | ternary "RuntimeDefault" "Unconfined") }}
+{{- $kubernetes := regexFind `[0-9]+\.[0-9]+` .Capabilities.KubeVersion.Version }}
+{{- $_ := set .Values._derived "seccomp" (semverCompare ">=1.33" $kubernetes | ternary "RuntimeDefault" "Unconfined") }}
 {{- include "neighsteer.normalizeTypes" . }}
 {{- include "neighsteer.restoreDefaults" . }}
 {{- include "neighsteer.dropConflicts" . }}
