@@ -86,7 +86,8 @@ fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
         }
         Answer::Yes => {
             "steer: gateway routers miss ARP or NDP frames, so pods lose connectivity in a \
-             failover, and first connections can be delayed by 1 to 2 s"
+             failover, and first connections can be delayed by 1 to 2 s; beyond the resubmit \
+             limit, some networks can be cut off already"
         }
         Answer::Soon => {
             "steer soon: OVN's meter or the resubmit limit leaves little room for more networks \
