@@ -160,6 +160,7 @@ impl NeighbourTable {
             }
             entry.replaced.take_if(|replaced| now >= replaced.until);
             if let Some(replaced) = entry.replaced.as_mut().filter(|it| it.due <= now) {
+                replaced.take_former_successor(now);
                 // A host that Linux would have kept must not lose over 3 s after its return.
                 let max_pause_ms = if now < replaced.kept_until {
                     2 * MIN_PAUSE_MS

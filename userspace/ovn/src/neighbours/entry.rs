@@ -240,7 +240,7 @@ impl Entry {
         if let Some(earlier) = self.replaced.filter(|earlier| earlier.mac != new)
             && (now.since(earlier.at) < REPLY_WINDOW_MS || self.candidates().first().is_none())
         {
-            return earlier;
+            return earlier.with_next_successor(old, now);
         }
         let destination = self.last_check.map_or(ip, |check| check.destination);
         let has_answered = [old, new]
@@ -282,6 +282,7 @@ impl Entry {
             } else {
                 REPLY_WINDOW_MS
             }),
+            former_successor: None,
         }
     }
 
@@ -297,6 +298,10 @@ impl Entry {
         self.last_sender = event.sender().or(self.last_sender);
         self.announcements
             .record(ip, event, previous.probed_mac(), view, now);
+        if let Some(replaced) = &mut self.replaced {
+            let successor = &mut replaced.former_successor;
+            successor.take_if(|mac| event.sender() == Some(*mac));
+        }
         match event {
             // All routers would have learnt from this frame without the agent too.
             Event::Claim(mac) if previous.check().is_none_or(|(old, _)| old != mac) => {

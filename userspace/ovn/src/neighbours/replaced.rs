@@ -5,7 +5,10 @@ use std::net::IpAddr;
 
 use neighsteer_common::ids::Mac;
 
-use super::inputs::{LINUX_TIMEOUT_MS, Path, RECENT_MS, View};
+use super::{
+    entry::{HISTORY_MS, MIN_PAUSE_MS},
+    inputs::{LINUX_TIMEOUT_MS, Path, RECENT_MS, View},
+};
 use crate::base::time::Millis;
 
 /// A MAC that has not replied, and has lost its address to another one.
@@ -23,6 +26,8 @@ pub(super) struct Replaced {
     pub(super) until: Millis,
     /// When the MAC is probed next.
     pub(super) due: Millis,
+    /// A successor that has been replaced in turn, until it replies or `due` has come.
+    pub(super) former_successor: Option<Mac>,
 }
 
 impl Replaced {
@@ -36,6 +41,25 @@ impl Replaced {
             answered_path: None,
             until: now.after(LINUX_TIMEOUT_MS),
             due: now.after(1_000),
+            former_successor: None,
+        }
+    }
+
+    /// Notes that the successor `old` has lost the address too. If no traffic can tell and Linux would
+    /// have moved on to `old`, it may be the owner. But it is a proxy if its reply is only late.
+    pub(super) fn with_next_successor(mut self, old: Mac, now: Millis) -> Self {
+        if self.answered_path.is_none() && now >= self.kept_until {
+            (self.former_successor, self.due) = (Some(old), now.after(MIN_PAUSE_MS));
+        }
+        self
+    }
+
+    /// Remembers the successor instead, if it has still not replied.
+    pub(super) fn take_former_successor(&mut self, now: Millis) {
+        if let Some(mac) = self.former_successor.take() {
+            (self.mac, self.at) = (mac, now);
+            self.kept_until = now.after(LINUX_TIMEOUT_MS);
+            self.until = now.after(HISTORY_MS);
         }
     }
 

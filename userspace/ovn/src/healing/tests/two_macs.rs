@@ -110,6 +110,50 @@ fn virtual_mac_returns_after_minutes_only_from_a_proxy_that_is_a_next_hop() {
     }
 }
 
+/// Gives the address of a host with a virtual MAC to `first`, and returns 3 s after the agent has asked
+/// all hosts for the last time. Only `repliers` get that request.
+fn asked_again_after_a_move(mode: Mode, first: Host, repliers: Vec<Host>) -> World {
+    let [mut rehearsal, mut world] = [(); 2].map(|()| {
+        let mut world = World::with_routers(mode, 4);
+        world.add_neighbour(HOST, Host::arp_only(OLD_MAC));
+        world.advance_ms(12_000);
+        world.hosts.insert(HOST, vec![first]);
+        world
+    });
+    rehearsal.advance_ms(120_000);
+    let mut frames = rehearsal.sent_frames.iter();
+    let (asked_at, _) = frames.rfind(|it| it.1 == Frame::Request(HOST)).unwrap();
+
+    world.advance_ms(asked_at.since(world.now) - 100);
+    assert!(world.all_rows_have(HOST, first.mac), "{mode:?}");
+    world.hosts.insert(HOST, repliers);
+    world.advance_ms(3_000);
+    world
+}
+
+#[test]
+fn new_holder_that_misses_the_second_request_gets_its_rows_back_from_a_proxy() {
+    for mode in MODES {
+        let [holder, proxy] = [NEW_MAC, PROXY_MAC].map(Host::arp_only);
+        let mut world = asked_again_after_a_move(mode, holder, vec![proxy]);
+        assert!(world.all_rows_have(HOST, PROXY_MAC), "{mode:?}");
+        world.hosts.insert(HOST, vec![proxy, holder]);
+        world.advance_ms(3_000);
+        assert!(world.all_rows_have(HOST, NEW_MAC), "{mode:?}");
+    }
+}
+
+#[test]
+fn proxy_that_replies_late_to_the_second_request_does_not_get_its_rows_back() {
+    for mode in MODES {
+        let holder = Host::arp_only(NEW_MAC);
+        let proxy = Host::arp_only(PROXY_MAC).with_delay(800);
+        let mut world = asked_again_after_a_move(mode, proxy, vec![holder, proxy]);
+        world.advance_ms(60_000);
+        assert!(world.all_rows_have(HOST, NEW_MAC), "{mode:?}");
+    }
+}
+
 #[test]
 fn late_replies_of_a_proxy_do_not_stop_later_repairs() {
     let mut world = World::with_neighbour(Mode::FanOut, GATEWAY, Host::two_way(OLD_MAC));
