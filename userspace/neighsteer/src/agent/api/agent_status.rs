@@ -284,7 +284,7 @@ impl AgentStatus {
     }
 
     /// Whether the agent wants no steering on `bridge`: it observes, is paused, or leaves the bridge
-    /// to OVN-Kubernetes. A stray flow only blocks the flows that it wants.
+    /// to OVN-Kubernetes. An agent that a stray flow blocks still wants to steer.
     pub(crate) fn leaves_alone(&self, bridge: &str) -> bool {
         let mut bridges = self.steering.iter();
         !self.should_steer() || bridges.any(|it| *it.bridge == *bridge && it.is_left_to_ovnkube())
