@@ -112,7 +112,7 @@ spec:
             seLinuxOptions:
               type: spc_t
             seccompProfile:
-              type: RuntimeDefault
+              type: Unconfined
           resources:
             limits:
               memory: 512Mi

@@ -80,7 +80,7 @@ spec:
             seLinuxOptions:
               type: spc_t
             seccompProfile:
-              type: RuntimeDefault
+              type: Unconfined
           resources:
             limits:
               memory: 512Mi
@@ -148,7 +148,7 @@ spec:
             seLinuxOptions:
               type: spc_t
             seccompProfile:
-              type: RuntimeDefault
+              type: Unconfined
           resources:
             limits:
               memory: 512Mi

@@ -20,7 +20,7 @@ use crate::{
 pub(super) const EXEC_PREFIX: &str = "podman exec agent";
 /// Base podman command, with the options that are not taken from the manifest. The OVN socket paths
 /// are overridden because the lab uses non-default names. Debian 12's seccomp profile for podman
-/// forbids `bpf()`, so only the cluster test has the manifest's profile.
+/// forbids `bpf()`, so only the cluster test has the chart's profile.
 const PODMAN_RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
     --user=0 --cap-drop=all --security-opt=no-new-privileges --security-opt=seccomp=unconfined \
     --volume=/pod/account:/var/run/secrets/kubernetes.io/serviceaccount:ro \

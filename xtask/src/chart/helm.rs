@@ -12,6 +12,9 @@ use crate::{exec, setup, workspace::Workspace};
 /// The suffix that matches every template path.
 pub(super) const ALL_TEMPLATES: &str = "";
 
+/// A manifest cannot ask the cluster for its version, so it must work on the oldest supported one.
+const OLDEST_KUBERNETES: &str = "1.30.0";
+
 /// Values for a chart: later ones override earlier ones, as on Helm's command line.
 #[derive(Clone, Debug)]
 pub(crate) enum Values {
@@ -62,7 +65,7 @@ impl Helm {
         values: &[Values],
         suffix: &str,
     ) -> anyhow::Result<String> {
-        let output = exec::capture(&mut self.template(chart, values))?;
+        let output = self.render_for(OLDEST_KUBERNETES, chart, values)?;
         Ok(manifest(&output, suffix))
     }
 
@@ -73,11 +76,6 @@ impl Helm {
         chart: &Path,
         values: &[Values],
     ) -> anyhow::Result<String> {
-        let mut helm = self.template(chart, values);
-        exec::capture(helm.args(["--kube-version", kubernetes]))
-    }
-
-    fn template(&self, chart: &Path, values: &[Values]) -> Command {
         let mut helm = Command::new(&self.binary);
         helm.args(["template", "--namespace=ovn-kubernetes", "neighsteer"]);
         helm.arg(chart);
@@ -87,7 +85,7 @@ impl Helm {
                 Values::Json(object) => helm.arg("--set-json").arg(object.to_string()),
             };
         }
-        helm
+        exec::capture(helm.args(["--kube-version", kubernetes]))
     }
 }
 
