@@ -312,6 +312,16 @@ impl Lab {
         Ok(network)
     }
 
+    /// Changes the gateway VLAN of all networks, without waiting for OVN to apply it.
+    ///
+    /// # Errors
+    /// If the northbound database rejects the change.
+    pub fn set_gateway_vlan(&self, vlan: Option<u16>) -> Result<()> {
+        self.with_database(Daemon::Northbound, |northbound| {
+            northbound::set_gateway_vlan(northbound, self.networks(), vlan)
+        })
+    }
+
     /// Removes a primary UDN, and waits until its patch port is gone.
     ///
     /// # Errors

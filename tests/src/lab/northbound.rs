@@ -162,6 +162,25 @@ pub(crate) fn add_secondary_localnet(
     northbound.transact(operations).map(drop)
 }
 
+/// Sets the VLAN of each network's localnet port in one transaction.
+pub(crate) fn set_gateway_vlan(
+    northbound: &Database,
+    networks: impl Iterator<Item = Network>,
+    vlan: Option<u16>,
+) -> Result<()> {
+    // OVN-Kubernetes writes `tag_request`, and ovn-northd copies it to `tag`.
+    let mut row = json!({"tag_request": optional_vlan_tag(vlan)});
+    if vlan.is_none() {
+        // Before 26.09, ovn-northd keeps a tag whose request is gone.
+        row["tag"] = optional_vlan_tag(None);
+    }
+    let updates = networks.map(|network| {
+        json!({"op": "update", "table": "Logical_Switch_Port",
+            "where": [["name", "==", network.localnet_port()]], "row": row})
+    });
+    northbound.transact(updates.collect()).map(drop)
+}
+
 /// Encodes an optional VLAN as an OVSDB set with zero or one element.
 fn optional_vlan_tag(vlan: Option<u16>) -> Value {
     set(vlan.map(Value::from).as_slice())

@@ -318,21 +318,7 @@ pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
 pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     const VLAN: u8 = 117;
     let rig = start_rig(version);
-    let updates = rig
-        .lab
-        .networks()
-        .map(|network| {
-            json!({
-                "op": "update", "table": "Logical_Switch_Port",
-                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
-            })
-        })
-        .collect();
-    rig.lab
-        .with_database(Daemon::Northbound, |northbound| {
-            northbound.transact(updates)
-        })
-        .unwrap();
+    rig.lab.set_gateway_vlan(Some(VLAN.into())).unwrap();
 
     // Redirects are limited to three per address per minute. If the machine stalls, one may expire
     // and have to start again, so move each address only twice.

@@ -18,7 +18,7 @@ use neighsteer_tests::{
     frames::{
         BROADCAST, arp::Arp, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement,
     },
-    lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
+    lab::{BRIDGE_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
 use serde_json::json;
 
@@ -134,21 +134,8 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
             .pods_on_networks(UDNS),
     );
     let localnet = rig.lab.add_secondary_localnet("storage").unwrap();
-    let updates = [Network::DEFAULT]
-        .into_iter()
-        .chain(rig.lab.udns())
-        .map(|network| {
-            json!({
-                "op": "update", "table": "Logical_Switch_Port",
-                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
-            })
-        })
-        .collect();
     let lab = &rig.lab;
-    lab.with_database(Daemon::Northbound, |northbound| {
-        northbound.transact(updates)
-    })
-    .unwrap();
+    lab.set_gateway_vlan(Some(VLAN.into())).unwrap();
     lab.sync().unwrap();
 
     let _agent = rig.agent(&MIRROR_ON_DEMAND);

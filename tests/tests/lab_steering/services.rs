@@ -17,8 +17,8 @@ use neighsteer_tests::{
         unicast_solicitation,
     },
     lab::{
-        BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
-        Trace, UPLINK_PATCH, wait_until,
+        BRIDGE_MAC, BondOn, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, Trace,
+        UPLINK_PATCH, wait_until,
     },
     tools::run_checked,
 };
@@ -322,19 +322,7 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     const VLAN: u8 = 117;
     let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
-    let updates = lab
-        .networks()
-        .map(|network| {
-            json!({
-                "op": "update", "table": "Logical_Switch_Port",
-                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
-            })
-        })
-        .collect();
-    lab.with_database(Daemon::Northbound, |northbound| {
-        northbound.transact(updates)
-    })
-    .unwrap();
+    lab.set_gateway_vlan(Some(VLAN.into())).unwrap();
     lab.sync().unwrap();
     ofctl(
         lab,

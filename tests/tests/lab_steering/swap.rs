@@ -5,11 +5,8 @@ use std::{thread, time::Duration};
 
 use neighsteer_tests::{
     frames::{arp::Arp, ethernet::Tag},
-    lab::{
-        AgentProcess, BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network, wait_until,
-    },
+    lab::{AgentProcess, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, wait_until},
 };
-use serde_json::json;
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, packets},
@@ -21,27 +18,6 @@ use crate::{
 const VLAN: u16 = 117;
 /// The eBPF program's possible decisions for a unicast ARP reply.
 const DECISIONS: [&str; 4] = ["steer-arp", "normal", "undecided", "flood"];
-
-/// Sets the VLAN on all gateway routers in one transaction, simulating a change to the node's
-/// gateway configuration.
-fn set_gateway_vlan(rig: &Rig, vlan: Option<u16>) {
-    let tag = vlan.map_or_else(|| json!(["set", []]), |vlan| json!(vlan));
-    let updates = [Network::DEFAULT]
-        .into_iter()
-        .chain(rig.lab.udns())
-        .map(|network| {
-            json!({
-                "op": "update", "table": "Logical_Switch_Port",
-                "where": [["name", "==", network.localnet_port()]], "row": {"tag": tag},
-            })
-        })
-        .collect();
-    rig.lab
-        .with_database(Daemon::Northbound, |northbound| {
-            northbound.transact(updates)
-        })
-        .unwrap();
-}
 
 fn reply(tag: Option<Tag>) -> Vec<u8> {
     let arp = Arp::reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
@@ -104,7 +80,7 @@ fn gateway_vlan_change_swaps_flows_and_policy() {
     let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
         let attach_count_before = attach_count(&agent);
-        set_gateway_vlan(&rig, vlan);
+        rig.lab.set_gateway_vlan(vlan).unwrap();
         wait_for_vlan(&rig, flow_count, vlan);
         eventually("the program to be replaced", || {
             if attach_count(&agent) > attach_count_before {
@@ -154,7 +130,7 @@ fn every_frame_is_counted_during_policy_swap() {
         let mut vlan = VLAN;
         while !sender.is_finished() {
             let attach_count_before = attach_count(&agent);
-            set_gateway_vlan(rig, Some(vlan));
+            rig.lab.set_gateway_vlan(Some(vlan)).unwrap();
             vlan += 1;
             eventually("the policy to be replaced", || {
                 let count = attach_count(&agent);
@@ -180,6 +156,6 @@ fn every_frame_is_counted_during_policy_swap() {
             other => Err(other),
         }
     });
-    set_gateway_vlan(&rig, None);
+    rig.lab.set_gateway_vlan(None).unwrap();
     wait_for_vlan(&rig, flow_count, None);
 }
