@@ -71,7 +71,7 @@ on_both_versions! {
     limited_router_can_still_reach_both_gateways,
     scanning_tenant_is_limited_so_others_can_resolve,
     agent_steers_and_cleanup_restores_bridge,
-    arp_request_creates_binding_but_ns_only_updates,
+    request_for_the_node_creates_binding_and_others_only_update,
     first_packet_to_unresolved_host_is_answered,
     gateway_mac_change_reaches_every_follower,
     deleted_follower_row_is_restored,

@@ -84,7 +84,7 @@ fn wait_for_source_macs(rig: &Rig, neighbour: Neighbour, expected: &[Option<Stri
     });
 }
 
-pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
+pub fn request_for_the_node_creates_binding_and_others_only_update(version: OvnVersion) {
     let rig = rig_with_udns(version, 1);
     let _agent = rig.steering_agent();
     let broadcaster = Neighbour::new(1);
@@ -94,7 +94,7 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let second_replier = Neighbour::new(5);
     let marker = Neighbour::new(6);
 
-    // Only an ARP request for the node's own address creates a binding.
+    // Only a request for the node's own address creates a binding.
     let requests = [
         broadcast_arp_request(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
         neighbor_solicitation(broadcaster.mac, broadcaster.ipv6, NODE_IPV6),
@@ -108,12 +108,17 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     // The two repliers act as markers here. Their replies also create the bindings that the second
     // half of the test updates.
     send_and_wait(&rig, &requests, first_replier);
-    let ipv4_only = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
-    wait_for_source_macs(&rig, broadcaster, &ipv4_only(broadcaster));
+    let learned_macs = |neighbour: Neighbour| {
+        let mac = neighbour.mac.to_string();
+        // An NS creates a binding only in OVN 25.09.5, 26.03.3 and later.
+        let from_ns = (version >= OvnVersion::V26_03).then(|| mac.clone());
+        [Some(mac), from_ns]
+    };
+    wait_for_source_macs(&rig, broadcaster, &learned_macs(broadcaster));
     send_and_wait(&rig, &[], second_replier);
 
     for neighbour in [broadcaster, unicaster] {
-        let expected = ipv4_only(neighbour);
+        let expected = learned_macs(neighbour);
         assert_eq!(source_macs(&rig, neighbour), expected, "{neighbour:?}");
     }
     assert_eq!(source_macs(&rig, bystander), [None, None]);
