@@ -78,6 +78,7 @@ impl Args {
                 "shared_lookup::",
                 "twins::",
                 "during_flow_churn",
+                "healed_behind_bond",
             ],
             _ => &[],
         }
