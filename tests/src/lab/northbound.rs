@@ -171,7 +171,7 @@ pub(crate) fn set_gateway_vlan(
     // OVN-Kubernetes writes `tag_request`, and ovn-northd copies it to `tag`.
     let mut row = json!({"tag_request": optional_vlan_tag(vlan)});
     if vlan.is_none() {
-        // Before 26.09, ovn-northd keeps a tag whose request is gone.
+        // An older ovn-northd, such as 25.03, keeps a tag whose request is gone.
         row["tag"] = optional_vlan_tag(None);
     }
     let updates = networks.map(|network| {
