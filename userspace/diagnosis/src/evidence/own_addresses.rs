@@ -35,8 +35,7 @@ pub struct OwnAddresses {
     contested_since: BTreeMap<IpAddr, Millis>,
     /// The latest rival claim for each address that was taken from this node.
     rival_claims: BTreeMap<IpAddr, Claim>,
-    /// The VIPs and EgressIPs that were in a conflict, each with the time at which this node gave it
-    /// up, if it has.
+    /// This node's VIPs and EgressIPs, each with the time at which this node gave it up, if it has.
     given_up_at: BTreeMap<IpAddr, Option<Millis>>,
     /// MACs used by the host or a router in the last 20 s, and when each was last seen.
     macs: BTreeMap<Mac, Millis>,
@@ -95,10 +94,17 @@ impl OwnAddresses {
     ) {
         self.update_contested(neighbors, gateway, mac, now);
         self.update_rival_claims(neighbors, gateway, mac, now);
-        self.update_given_up(gateway, now);
+        self.update_given_up(neighbors, gateway, now);
     }
 
-    fn update_given_up(&mut self, gateway: &Gateway, now: Millis) {
+    fn update_given_up(&mut self, neighbors: &NeighborTable, gateway: &Gateway, now: Millis) {
+        let is_own = |address| matches!(gateway.role(address), Role::Host | Role::Nat);
+        // An address that returns keeps its time, so that a flapping failover is still a dispute.
+        for (key, _) in neighbors.neighbours() {
+            if is_own(key.address) {
+                self.given_up_at.entry(key.address).or_default();
+            }
+        }
         let faults = self.foreign_sources.iter().filter(|source| source.is_fault);
         for address in faults
             .map(|source| &source.address)
@@ -107,21 +113,22 @@ impl OwnAddresses {
             self.given_up_at.insert(*address, None);
         }
         self.given_up_at.retain(|address, given_up_at| {
-            if matches!(gateway.role(*address), Role::Host | Role::Nat) {
-                given_up_at.is_none()
-            } else {
-                now.since(*given_up_at.get_or_insert(now)) < 2 * BINDING_AGE_MS
+            if !is_own(*address) {
+                given_up_at.get_or_insert(now);
             }
+            given_up_at.is_none_or(|at| now.since(at) < 2 * BINDING_AGE_MS)
         });
     }
 
-    /// Whether this node has ended a conflict by giving up `address`, and has not claimed it since.
+    /// Whether this node has given up `address`, and has not claimed it since. A router may reply
+    /// until ovn-controller has removed its flows, so claims within `FAILOVER_MS` do not count.
     pub(crate) fn has_given_up(&self, address: IpAddr, neighbour: &Neighbour) -> bool {
         let Some(Some(given_up_at)) = self.given_up_at.get(&address) else {
             return false;
         };
         let mut claims = neighbour.claims.iter();
-        !claims.any(|claim| self.is_own_mac(claim.mac) && claim.last > *given_up_at)
+        !claims
+            .any(|claim| self.is_own_mac(claim.mac) && claim.last.since(*given_up_at) > FAILOVER_MS)
     }
 
     /// Finds the VIPs and EgressIPs that another host also claims, which may be just a failover.

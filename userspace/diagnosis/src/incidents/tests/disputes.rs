@@ -222,3 +222,42 @@ fn conflict_that_this_node_ends_by_giving_up_its_address_opens_no_dispute() {
             .all(|change| change.is_over)
     );
 }
+
+#[test]
+fn conflict_too_short_for_an_incident_opens_no_dispute_once_this_node_gives_up_its_address() {
+    for has_late_reply in [false, true] {
+        let address = ip("172.18.0.60");
+        let mut segment = Segment::new();
+        let own_mac = segment.group.bridge_mac;
+        segment.host_addresses = vec![address];
+        for _ in 0..3 {
+            segment.send_from_node(address, own_mac, ANNOUNCEMENT);
+            segment.now.at = segment.now.at.after(100);
+            segment.send(address, MAC_A, Some("eth1"), ANNOUNCEMENT);
+            assert_eq!(segment.advance_periods(1), []);
+        }
+        segment.host_addresses.clear();
+        assert_eq!(segment.advance_periods(1), []);
+        if has_late_reply {
+            segment.now.at = segment.now.at.after(100);
+            segment.send_from_node(address, own_mac, ANNOUNCEMENT);
+        }
+        assert_eq!(segment.advance_periods(60), []);
+    }
+}
+
+#[test]
+fn failover_that_flaps_between_this_node_and_another_host_is_a_dispute() {
+    let address = ip("172.18.0.60");
+    let mut segment = Segment::new();
+    let mut changes = Vec::new();
+    for _ in 0..4 {
+        segment.host_addresses = vec![address];
+        segment.send_from_node(address, segment.group.bridge_mac, ANNOUNCEMENT);
+        changes.extend(segment.advance_periods(2));
+        segment.host_addresses.clear();
+        segment.send(address, MAC_A, Some("eth1"), ANNOUNCEMENT);
+        changes.extend(segment.advance_periods(2));
+    }
+    assert_eq!(changes[0].issue.cause, Cause::AddressDisputed);
+}
