@@ -106,6 +106,17 @@ fn no_regression_with_pool_proxy_or_stray_request() {
     ]);
 }
 
+/// The first history leaves the old MAC on the source, and the second only on a follower.
+#[test]
+fn first_contact_loses_nothing_while_the_old_mac_is_probed() {
+    assert_no_regression(&[
+        "agent start; move a6 h1; ping a6 0,3; age a6 1,2; move a6 h2; \
+         send a6 h2 unicast-request; ping a6 1",
+        "agent start; move a6 h1; ping a6 0,3; age a6 0-2; move a6 h2; \
+         send a6 h2 unicast-request; ping a6 1",
+    ]);
+}
+
 /// Covers many addresses that move at once, a failover amid unrelated frames, and a switch fabric.
 #[test]
 fn no_regression_with_block_move_noise_or_fabric() {

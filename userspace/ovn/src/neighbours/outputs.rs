@@ -53,8 +53,13 @@ pub enum Update {
 /// The MAC that the routers must use for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// A probe is running. The followers keep this MAC, and no row changes.
-    Pending(Mac),
+    /// A probe is running, and no row changes.
+    Pending {
+        /// The MAC that the followers keep.
+        mac: Mac,
+        /// Whether followers without a row use it too. If not, they resolve the address themselves.
+        is_shared: bool,
+    },
     /// All routers get this MAC.
     Use(Mac),
     /// All routers get this MAC, although OVN may still write another one into the source's row.
@@ -73,7 +78,7 @@ impl Decision {
     #[must_use]
     pub const fn follower_mac(self) -> Mac {
         match self {
-            Self::Pending(mac) | Self::Use(mac) | Self::Keep(mac) => mac,
+            Self::Pending { mac, .. } | Self::Use(mac) | Self::Keep(mac) => mac,
             Self::Split { followers, .. } => followers,
         }
     }
@@ -81,7 +86,7 @@ impl Decision {
     /// The MAC to write into the source's row, if any.
     pub(crate) const fn source_mac(self) -> Option<Mac> {
         match self {
-            Self::Pending(_) => None,
+            Self::Pending { .. } => None,
             Self::Use(mac) | Self::Keep(mac) | Self::Split { source: mac, .. } => Some(mac),
         }
     }
@@ -93,7 +98,7 @@ impl Decision {
 
     /// Whether the source and the followers may have different MACs on purpose.
     pub(crate) const fn is_disputed(self) -> bool {
-        matches!(self, Self::Pending(_) | Self::Split { .. })
+        matches!(self, Self::Pending { .. } | Self::Split { .. })
     }
 }
 

@@ -87,8 +87,13 @@ impl State {
     pub(super) const fn decision(self) -> Option<Decision> {
         match self {
             Self::Claimed { mac, .. } | Self::Moved { new: mac, .. } => Some(Decision::Use(mac)),
-            Self::Probing { old, .. }
-            | Self::Resolving {
+            // After a stray request, `old` may be dead. A stray reply may be a proxy's, which would
+            // also reply to the request of a follower without a row.
+            Self::Probing { old, rival } => Some(Decision::Pending {
+                mac: old,
+                is_shared: matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
+            }),
+            Self::Resolving {
                 old,
                 replier: Some(_),
                 ..
@@ -96,7 +101,10 @@ impl State {
             | Self::Checking {
                 pinned: Some((old, _)),
                 ..
-            } => Some(Decision::Pending(old)),
+            } => Some(Decision::Pending {
+                mac: old,
+                is_shared: true,
+            }),
             Self::Kept { mac, .. }
             | Self::Reachable {
                 mac,

@@ -136,7 +136,7 @@ impl Mirror {
     /// Returns when rows may change to `mac`, if a probe or flapping is delaying that.
     pub(super) fn mac_delayed_until(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.decision(ip) {
-            Some(Decision::Pending(_)) => Some(now.after(PENDING_RECHECK_MS)),
+            Some(Decision::Pending { .. }) => Some(now.after(PENDING_RECHECK_MS)),
             _ => self.flaps.delayed_until(ip, mac, now),
         }
     }

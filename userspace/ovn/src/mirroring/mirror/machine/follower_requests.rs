@@ -51,7 +51,7 @@ impl Mirror {
         if now.at < deadline {
             self.recheck_timers.schedule(ip, deadline);
         }
-        known_mac.filter(|_| is_new && !self.unshared.contains(&ip))
+        known_mac.filter(|_| is_new && self.is_shared(ip))
     }
 
     /// Whether the follower on `port` requests `ip` only because of steering: the source has
@@ -82,7 +82,7 @@ impl Mirror {
         };
         // A busy agent can see a reply in the source's row before it sees the request.
         let kept_mac = match self.decision(ip) {
-            Some(Decision::Pending(mac) | Decision::Keep(mac)) => Some(mac),
+            Some(Decision::Pending { mac, .. } | Decision::Keep(mac)) => Some(mac),
             _ => None,
         };
         (has_mac(source.mac) || kept_mac.is_some_and(has_mac)) && !self.is_undecided(ip)

@@ -40,6 +40,16 @@ impl Mirror {
         }
     }
 
+    /// Whether followers without a row may use the other routers' MAC for `ip`, or get a copy.
+    pub(super) fn is_shared(&self, ip: IpAddr) -> bool {
+        match self.decision(ip) {
+            Some(Decision::Pending {
+                is_shared: false, ..
+            }) => false,
+            _ => !self.unshared.contains(&ip),
+        }
+    }
+
     /// Queues a copy for each pair that lacks one and fits within its follower's row limit.
     fn queue_missing_copies(
         &mut self,
@@ -98,7 +108,7 @@ impl Mirror {
         };
         !self.table.contains(key)
             && !self.is_copied_to_all(key.ip)
-            && !self.unshared.contains(&key.ip)
+            && self.is_shared(key.ip)
             && self
                 .neighbour_view(key.ip, now)
                 .is_ok_and(has_live_source_row)
@@ -141,7 +151,7 @@ impl Mirror {
         let mac = pinned.map_or(mac, Decision::follower_mac);
         let is_shared = self.has_shared_lookup()
             && !self.is_undecided(ip)
-            && !self.unshared.contains(&ip)
+            && self.is_shared(ip)
             && self.group.members.exclusion_reason(ip, mac).is_none();
         if is_shared { Some(mac) } else { None }
     }
@@ -151,7 +161,7 @@ impl Mirror {
     pub fn lookup_exceptions(&self) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
         self.kept_macs()
             .filter(|(ip, _)| !self.is_undecided(*ip) && !self.unshared.contains(ip))
-            .map(|(ip, mac)| (ip, Some(mac)))
+            .map(|(ip, mac)| (ip, self.is_shared(ip).then_some(mac)))
             .chain(self.undecided_addresses().map(|ip| (ip, None)))
             .chain(self.unshared.iter().map(|ip| (*ip, None)))
     }

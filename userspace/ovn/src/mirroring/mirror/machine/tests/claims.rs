@@ -237,6 +237,33 @@ fn pending_probe_is_retried_without_changing_rows() {
 }
 
 #[test]
+fn follower_without_a_row_resolves_the_address_until_the_old_mac_replies_after_a_stray_request() {
+    let ip = IP.parse().unwrap();
+    for frame in [
+        Stray::UnicastNs,
+        Stray::NsForOtherHost,
+        Stray::LearntBySource,
+    ] {
+        let mut harness = after_stray_frame(frame);
+        harness.delete("two", IP);
+        harness.learn("source", IP, MAC_B);
+        assert!(harness.mirror.lookup_exceptions().eq([(ip, None)]));
+        assert_eq!(harness.mirror.shared_mac(ip), None);
+        assert_eq!(harness.request("two", IP), None);
+
+        harness.send_event(Event::Reply(MAC_A));
+        assert!(harness.mirror.lookup_exceptions().eq([(ip, Some(MAC_A))]));
+    }
+}
+
+#[test]
+fn follower_without_a_row_keeps_the_old_mac_after_a_stray_reply() {
+    let ip = IP.parse().unwrap();
+    let harness = after_stray_frame(Stray::Reply);
+    assert!(harness.mirror.lookup_exceptions().eq([(ip, Some(MAC_A))]));
+}
+
+#[test]
 fn announcement_does_not_wait_for_probe() {
     for has_old_mac_answered in [false, true] {
         let mut harness = after_stray_frame(Stray::UnicastNs);

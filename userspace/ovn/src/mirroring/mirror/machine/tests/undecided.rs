@@ -5,6 +5,10 @@ use crate::neighbours::View;
 
 const IP: &str = "192.0.2.1";
 const FOLLOWERS: [&str; 3] = ["a", "b", "rowless"];
+const PENDING: Decision = Decision::Pending {
+    mac: MAC_A,
+    is_shared: true,
+};
 
 fn ip() -> IpAddr {
     IP.parse().unwrap()
@@ -86,7 +90,7 @@ fn kept_row_stays_current_if_a_reply_reaches_the_sources_row_before_its_request_
     };
     for (decision, is_current) in [
         (Decision::Keep(MAC_A), true),
-        (Decision::Pending(MAC_A), true),
+        (PENDING, true),
         (split, false),
     ] {
         let mut harness = start_with_equal_rows();
@@ -126,7 +130,7 @@ fn decision_for_either_mac_reaches_all_routers() {
 #[test]
 fn probe_that_ends_without_a_decision_leaves_the_rows() {
     let mut harness = start_after_failover(members_in_auto_mode);
-    for decision in [Some(Decision::Pending(MAC_A)), None] {
+    for decision in [Some(PENDING), None] {
         harness.mirror.follow(ip(), decision, harness.now);
         assert!(harness.mirror.lookup_exceptions().eq([(ip(), None)]));
         assert_left_alone(&mut harness);
