@@ -113,7 +113,7 @@ fn first_contact_loses_nothing_while_the_old_mac_is_probed() {
         "agent start; move a6 h1; ping a6 0,3; age a6 1,2; move a6 h2; \
          send a6 h2 unicast-request; ping a6 1",
         "agent start; move a6 h1; ping a6 0,3; age a6 0-2; move a6 h2; \
-         send a6 h2 unicast-request; ping a6 1",
+         send a6 h2 unicast-request; ping a6 1; move a6 h3; send a6 h3 unicast-reply; ping a6 0-2",
     ]);
 }
 

@@ -29,6 +29,11 @@ impl Mirror {
             self.end_undecided(ip);
         }
         let old_binding = self.effective_binding(ip);
+        if !matches!(decision, Some(Decision::Pending { .. })) {
+            self.new_to_source.remove(&ip);
+        } else if old_binding.is_none() {
+            self.new_to_source.insert(ip);
+        }
         let old_mac = self.follower_mac(ip).or_else(|| self.row_mac(ip, new_mac));
         let previous = match decision {
             Some(decision) => self.decisions.insert(ip, (decision, now.at)),

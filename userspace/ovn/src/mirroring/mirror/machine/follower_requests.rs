@@ -55,14 +55,16 @@ impl Mirror {
     }
 
     /// Whether the follower on `port` requests `ip` only because of steering: the source has
-    /// already learnt it, so the follower would otherwise have a row too. The exception is a follower
-    /// whose row was deleted.
+    /// already learnt it, so the follower would otherwise have a row too. That does not hold if the
+    /// follower's row was deleted, or if the source has its row only from a stray request.
     ///
     /// An ARP proxy may reply to such a request with its own MAC and overwrite a correct row.
     pub(crate) fn is_extra_request(&self, port: &str, ip: IpAddr) -> bool {
         let key = self.table.slot_of(port).map(|slot| Key { ip, slot });
+        let is_from_stray_request = self.new_to_source.contains(&ip) && !self.is_shared(ip);
         key.is_some_and(|key| {
             self.table.source_binding(ip).is_some()
+                && !is_from_stray_request
                 && !self.is_undecided(ip)
                 && !self.table.contains(key)
                 && !self.repair_delays.awaits_reinsertion(key)

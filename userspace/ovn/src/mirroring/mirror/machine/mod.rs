@@ -104,6 +104,8 @@ pub struct Mirror {
     undecided: BTreeSet<IpAddr>,
     /// Addresses whose MAC has given a follower no answer, and that followers resolve themselves.
     unshared: BTreeSet<IpAddr>,
+    /// Addresses with a running probe for which the source had no row when the probe began.
+    new_to_source: BTreeSet<IpAddr>,
     /// Whether steering is suspended.
     is_suspended: bool,
     /// Changes of the source's rows buffered for `take_source_events`.

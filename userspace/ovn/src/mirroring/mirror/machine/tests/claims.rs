@@ -257,6 +257,21 @@ fn follower_without_a_row_resolves_the_address_until_the_old_mac_replies_after_a
 }
 
 #[test]
+fn request_after_a_stray_request_is_extra_only_if_the_source_had_a_row_before() {
+    for first_learner in ["source", "one"] {
+        let mut harness = Harness::in_auto_mode(members("source", &["one", "two"]), None);
+        harness.learn(first_learner, IP, MAC_A);
+        harness.send_event(Event::Stray(MAC_B, Stray::UnicastNs));
+        harness.learn("source", IP, MAC_B);
+        let is_extra = harness.mirror.is_extra_request("two", IP.parse().unwrap());
+        assert_eq!(is_extra, first_learner == "source");
+
+        harness.fail_probe(MAC_A);
+        assert!(harness.mirror.new_to_source.is_empty());
+    }
+}
+
+#[test]
 fn follower_without_a_row_keeps_the_old_mac_after_a_stray_reply() {
     let ip = IP.parse().unwrap();
     let harness = after_stray_frame(Stray::Reply);
