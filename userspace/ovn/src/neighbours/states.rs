@@ -40,7 +40,13 @@ pub(super) enum State {
     /// the source's row.
     Claimed { mac: Mac, ns_sender: Option<Mac> },
     /// A stray frame has named `rival`, so `old` gets unicast probes. The followers are pinned to `old`.
-    Probing { old: Mac, rival: Rival },
+    ///
+    /// With `is_repeat`, `old` had just been kept against another stray frame.
+    Probing {
+        old: Mac,
+        rival: Rival,
+        is_repeat: bool,
+    },
     /// Healing checks `old`, and it is the turn of the candidate `asked`. Followers that were `pinned`
     /// to a MAC against a rival keep it meanwhile.
     Checking {
@@ -88,10 +94,15 @@ impl State {
         match self {
             Self::Claimed { mac, .. } | Self::Moved { new: mac, .. } => Some(Decision::Use(mac)),
             // After a stray request, `old` may be dead. A stray reply may be a proxy's, which would
-            // also reply to the request of a follower without a row.
-            Self::Probing { old, rival } => Some(Decision::Pending {
+            // also reply to the request of a follower without a row. The probes for repeated frames
+            // wait for the frame rate, and a follower that resolves buffers only four packets.
+            Self::Probing {
+                old,
+                rival,
+                is_repeat,
+            } => Some(Decision::Pending {
                 mac: old,
-                is_shared: matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
+                is_shared: is_repeat || matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
             }),
             Self::Resolving {
                 old,
@@ -115,6 +126,20 @@ impl State {
                 source: new,
             }),
             _ => None,
+        }
+    }
+
+    /// Whether the followers' MAC has just been kept against a rival. The state began at `since`.
+    pub(super) const fn has_just_kept(self, since: Millis, now: Millis) -> bool {
+        match self {
+            Self::Probing { is_repeat, .. } => is_repeat,
+            Self::Split { .. } => now.since(since) < REPLY_WINDOW_MS,
+            Self::Kept { rival, .. }
+            | Self::Checking {
+                pinned: Some((_, rival)),
+                ..
+            } => now.since(rival.at) < REPLY_WINDOW_MS,
+            _ => false,
         }
     }
 

@@ -226,6 +226,7 @@ impl NeighbourTable {
             mac,
             is_mirrored: event.sender().is_some_and(|mac| view.is_mirrored(ip, mac)),
             is_settled: event == Event::Timer && mac.is_none_or(is_settled),
+            has_just_kept: entry.state.has_just_kept(entry.since, now),
             has_failed: failed_at.is_some_and(|at| now.since(at) < RECENT_MS),
             is_unshared: self.shared_rows.is_unshared(ip),
             is_answered: timed_out_path

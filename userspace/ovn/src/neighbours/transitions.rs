@@ -80,6 +80,8 @@ pub(super) struct Facts {
     pub(super) is_mirrored: bool,
     /// Whether no row waits for the state's decision any more. Only known for [`Timer`].
     pub(super) is_settled: bool,
+    /// Whether the followers' MAC has just been kept against a rival.
+    pub(super) has_just_kept: bool,
     /// Whether a request to all hosts has just had no reply at all.
     pub(super) has_failed: bool,
     /// Whether followers without a row ask all hosts, because the shared MAC has not replied.
@@ -121,6 +123,7 @@ impl Facts {
         Probing {
             old,
             rival: self.rival(new, frame),
+            is_repeat: self.has_just_kept,
         }
     }
 }
@@ -202,7 +205,7 @@ fn next_for_neighbour(state: State, event: Event, facts: &Facts) -> Option<State
         (Stale | Checking { pinned: None, .. }, StrayFrame(mac, Stray::Reply))
             if facts.is_unshared && facts.mac == Some(mac) => Reachable { mac, rejected: None },
 
-        (Probing { old, rival }, _) => next_while_probing(old, rival, event, facts)?,
+        (Probing { old, rival, .. }, _) => next_while_probing(old, rival, event, facts)?,
         (Checking { old, asked, trigger, pinned }, _) => {
             next_while_checking((old, asked), trigger, pinned, event, facts)?
         }

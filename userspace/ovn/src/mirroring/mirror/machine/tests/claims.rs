@@ -272,6 +272,20 @@ fn request_after_a_stray_request_is_extra_only_if_the_source_had_a_row_before() 
 }
 
 #[test]
+fn follower_without_a_row_keeps_a_mac_that_has_just_replied() {
+    let ip = IP.parse().unwrap();
+    for (pause_ms, shared_mac) in [(500, Some(MAC_A)), (2_500, None)] {
+        let mut harness = after_stray_frame(Stray::UnicastNs);
+        harness.send_event(Event::Reply(MAC_A));
+        harness.advance_ms(pause_ms);
+        for sender in [MAC_B, MAC_C] {
+            harness.send_event(Event::Stray(sender, Stray::UnicastNs));
+            assert!(harness.mirror.lookup_exceptions().eq([(ip, shared_mac)]));
+        }
+    }
+}
+
+#[test]
 fn follower_without_a_row_keeps_the_old_mac_after_a_stray_reply() {
     let ip = IP.parse().unwrap();
     let harness = after_stray_frame(Stray::Reply);
