@@ -117,6 +117,15 @@ fn first_contact_loses_nothing_while_the_old_mac_is_probed() {
     ]);
 }
 
+/// The host learns the sender's MAC, so healing probes that MAC while the NS are repeated.
+#[test]
+fn source_keeps_the_holder_although_another_host_repeats_a_unicast_ns() {
+    let strays = "stray a6 h2 unicast-request; wait 1; ".repeat(4);
+    assert_no_regression(&[&format!(
+        "agent start; move a6 h1; ping a6 0-3; {strays} talk a6 0 10"
+    )]);
+}
+
 /// Covers many addresses that move at once, a failover amid unrelated frames, and a switch fabric.
 #[test]
 fn no_regression_with_block_move_noise_or_fabric() {

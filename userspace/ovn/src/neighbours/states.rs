@@ -104,6 +104,11 @@ impl State {
                 mac: old,
                 is_shared: is_repeat || matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
             }),
+            // A check can take half a minute, in which the source must not keep a stray frame's MAC.
+            Self::Checking {
+                pinned: Some((mac, rival)),
+                ..
+            } if !matches!(rival.frame, Stray::LearntBySource) => Some(Decision::Keep(mac)),
             Self::Resolving {
                 old,
                 replier: Some(_),

@@ -441,6 +441,7 @@ impl NeighbourTable {
             .is_some_and(|entry| match entry.state {
                 State::Kept { rival, .. } => rival.mac == mac,
                 State::Reachable { mac: owner, .. } => owner != mac,
+                State::Checking { pinned, .. } => pinned.is_some(),
                 state => state.decision().is_some_and(Decision::is_disputed),
             })
     }

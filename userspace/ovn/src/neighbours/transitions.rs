@@ -313,6 +313,11 @@ fn next_while_checking(
         Claim(mac) if mac != asked => facts.keep(mac, asked),
         StrayFrame(mac, UnicastNs | LearntBySource) if mac == in_use && mac != asked => facts.keep(mac, asked),
         Claim(mac) if facts.is_mirrored && (mac != old || pinned.is_some()) => claimed(mac),
+        // The source learns from a request of the asked MAC too, which may never reply.
+        StrayFrame(mac, frame)
+            if facts.is_mirrored && mac != in_use && unchanged != (Split { old: in_use, new: mac }) => {
+            facts.probe(in_use, mac, frame)
+        }
         _ if event.sender().is_some_and(|mac| mac == asked || mac == in_use) => return None,
         // The sender replies to another request, and may be a proxy. So `old` is not rejected.
         Reply(mac) => claimed(mac),

@@ -176,6 +176,40 @@ fn proxy_that_replies_to_a_follower_does_not_keep_the_host() {
     assert!(world.all_have(HOST, OLD_MAC));
 }
 
+/// The host learns the sender's MAC, so a check asks that MAC for half a minute.
+#[test]
+fn routers_keep_the_holder_although_a_host_that_never_replies_repeats_its_solicitation() {
+    for pause_ms in (500..70_000).step_by(1_500) {
+        let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
+        world.advance_ms(15_000);
+        for _ in 0..4 {
+            world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+            world.advance_ms(300);
+            world.advance_and_watch(pause_ms, |world| {
+                assert!(world.all_rows_have(HOST, OLD_MAC), "every {pause_ms} ms");
+            });
+        }
+    }
+}
+
+#[test]
+fn source_gets_its_mac_back_if_ovn_writes_a_stray_frame_during_the_check() {
+    let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
+    world.advance_ms(15_000);
+    world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+    assert!(
+        world
+            .frames_in(5_000)
+            .contains(&Frame::Probe(HOST, NEW_MAC))
+    );
+
+    assert!(world.learn(world.node.group.source.ofport, HOST, NEW_MAC));
+    let write = Event::SourceRow(Some(NEW_MAC));
+    world.healer.on_event(HOST, write, &world.node, world.now);
+    world.advance_ms(300);
+    assert!(world.all_rows_have(HOST, OLD_MAC));
+}
+
 #[test]
 fn row_waits_for_no_reply_if_a_solicitation_explains_its_mac() {
     let mut world = healthy(Mode::Steering, 4, HOST, Host::arp_only(OLD_MAC));
