@@ -395,6 +395,21 @@ impl NeighbourTable {
         })
     }
 
+    /// Returns the addresses whose check asks another MAC, although the routers' MAC shows no fault.
+    pub(crate) fn asked_at_other_mac(
+        &self,
+        view: &impl View,
+        now: Millis,
+    ) -> impl Iterator<Item = IpAddr> {
+        self.entries.iter().filter_map(move |(&ip, entry)| {
+            let (old, trigger) = entry.state.check()?;
+            let is_other = matches!(entry.state, State::Checking { asked, .. } if asked != old);
+            let path = self.next_hops.deciding_path(ip, (ip, old), view, now);
+            let is_silent = view.traffic(path)?.is_silent(now);
+            (is_other && trigger == Trigger::Disagreement && !is_silent).then_some(ip)
+        })
+    }
+
     /// Whether a check of `ip` is running, and no longer asks its first candidate.
     pub(crate) fn is_past_first_candidate(&self, ip: IpAddr) -> bool {
         let entry = self.entry(ip);

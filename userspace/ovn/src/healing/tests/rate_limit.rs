@@ -271,6 +271,28 @@ fn unanswered_probes_after_stray_frame_do_not_raise_incident() {
 }
 
 #[test]
+fn unanswered_probes_of_a_stray_sender_raise_no_incident_while_the_holder_answers() {
+    let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
+    world.advance_ms(15_000);
+    world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+    let expected_silence = |world: &mut World| {
+        world
+            .healer
+            .refresh_expected_silence(&world.node, world.now)
+    };
+    assert!(
+        world
+            .frames_in(20_000)
+            .contains(&Frame::Probe(HOST, NEW_MAC))
+    );
+    assert_eq!(expected_silence(&mut world), [HOST].into());
+
+    world.hosts.insert(HOST, Vec::new());
+    world.advance_ms(2_000);
+    assert_eq!(expected_silence(&mut world), [].into());
+}
+
+#[test]
 fn ongoing_scan_does_not_starve_other_paths() {
     let mut world = World::new(Mode::Steering);
     for step in 0..30 {
