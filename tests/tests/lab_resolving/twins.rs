@@ -106,7 +106,8 @@ fn no_regression_with_pool_proxy_or_stray_request() {
     ]);
 }
 
-/// The first history leaves the old MAC on the source, and the second only on a follower.
+/// The first history leaves the old MAC on the source, and the second only on a follower. In the
+/// third, that MAC has just replied to a probe.
 #[test]
 fn first_contact_loses_nothing_while_the_old_mac_is_probed() {
     assert_no_regression(&[
@@ -114,6 +115,8 @@ fn first_contact_loses_nothing_while_the_old_mac_is_probed() {
          send a6 h2 unicast-request; ping a6 1",
         "agent start; move a6 h1; ping a6 0,3; age a6 0-2; move a6 h2; \
          send a6 h2 unicast-request; ping a6 1; move a6 h3; send a6 h3 unicast-reply; ping a6 0-2",
+        "agent start; move a6 h1; ping a6 0,3; age a6 1,2; stray a6 h2 unicast-request; \
+         move a6 h2; send a6 h2 unicast-request; ping a6 1",
     ]);
 }
 

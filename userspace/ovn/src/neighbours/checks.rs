@@ -3,7 +3,7 @@
 //! A *check* asks each [candidate](super::candidates) with up to three unicast probes. If none
 //! replies, it sends requests to all hosts.
 
-use std::net::IpAddr;
+use std::{mem, net::IpAddr};
 
 use neighsteer_common::ids::Mac;
 
@@ -270,6 +270,13 @@ impl NeighbourTable {
         }
         if mac == Mac::BROADCAST {
             self.expect_replies(ip, now);
+        }
+        let mut entry = self.entry(ip);
+        if let State::Probing { is_trusted, .. } = &mut entry.state
+            && mem::take(is_trusted)
+        {
+            self.store(ip, entry);
+            self.updates.push(Update::Decided(ip, self.decision(ip)));
         }
         true
     }

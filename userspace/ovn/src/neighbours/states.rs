@@ -41,11 +41,11 @@ pub(super) enum State {
     Claimed { mac: Mac, ns_sender: Option<Mac> },
     /// A stray frame has named `rival`, so `old` gets unicast probes. The followers are pinned to `old`.
     ///
-    /// With `is_repeat`, `old` had just been kept against another stray frame.
+    /// With `is_trusted`, `old` has just been kept against another stray frame, and no probe has left yet.
     Probing {
         old: Mac,
         rival: Rival,
-        is_repeat: bool,
+        is_trusted: bool,
     },
     /// Healing checks `old`, and it is the turn of the candidate `asked`. Followers that were `pinned`
     /// to a MAC against a rival keep it meanwhile.
@@ -99,10 +99,10 @@ impl State {
             Self::Probing {
                 old,
                 rival,
-                is_repeat,
+                is_trusted,
             } => Some(Decision::Pending {
                 mac: old,
-                is_shared: is_repeat || matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
+                is_shared: is_trusted || matches!(rival.frame, Stray::Reply | Stray::EarlierReply),
             }),
             // A check can take half a minute, in which the source must not keep a stray frame's MAC.
             Self::Checking {
@@ -137,7 +137,7 @@ impl State {
     /// Whether the followers' MAC has just been kept against a rival. The state began at `since`.
     pub(super) const fn has_just_kept(self, since: Millis, now: Millis) -> bool {
         match self {
-            Self::Probing { is_repeat, .. } => is_repeat,
+            Self::Probing { is_trusted, .. } => is_trusted,
             Self::Split { .. } => now.since(since) < REPLY_WINDOW_MS,
             Self::Kept { rival, .. }
             | Self::Checking {

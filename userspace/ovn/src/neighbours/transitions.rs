@@ -123,7 +123,7 @@ impl Facts {
         Probing {
             old,
             rival: self.rival(new, frame),
-            is_repeat: self.has_just_kept,
+            is_trusted: self.has_just_kept,
         }
     }
 }

@@ -272,7 +272,7 @@ fn request_after_a_stray_request_is_extra_only_if_the_source_had_a_row_before() 
 }
 
 #[test]
-fn follower_without_a_row_keeps_a_mac_that_has_just_replied() {
+fn follower_without_a_row_keeps_a_mac_that_has_just_replied_while_its_probe_waits() {
     let ip = IP.parse().unwrap();
     for (pause_ms, shared_mac) in [(500, Some(MAC_A)), (2_500, None)] {
         let mut harness = after_stray_frame(Stray::UnicastNs);
