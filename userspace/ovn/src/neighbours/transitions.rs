@@ -17,6 +17,7 @@
 //! | probing | timeout | moved |
 //! | checking | the asked MAC replies | moved if routers have another MAC, else stale |
 //! | checking | timeout | stale if the MAC answers traffic; checking the next candidate; resolving after the last |
+//! | checking, with a pinned MAC | OVN learns another MAC from an NS, or writes an unknown one | stale |
 //! | resolving | the old MAC replies | reachable |
 //! | resolving | another MAC replies, and the old one does not follow | moved |
 //! | resolving | timeout | failed |
@@ -304,6 +305,12 @@ fn next_while_checking(
 ) -> Option<State> {
     let unchanged = pinned.map_or(Stale, |(mac, rival)| kept(mac, rival));
     let in_use = pinned.map_or(old, |(mac, _)| mac);
+    // Whether the decision already gives each router the MAC that it would have without the agent.
+    let is_as_without_agent = |sender, frame| match unchanged {
+        Kept { .. } => frame == UnicastNs,
+        Split { new, .. } => new == sender,
+        _ => false,
+    };
     Some(match event {
         Reply(new) | StrayFrame(new, Stray::Reply) if new == asked => {
             let left = Some(old).filter(|old| *old != new).or(facts.candidates.other_row_mac);
@@ -314,10 +321,14 @@ fn next_while_checking(
         StrayFrame(mac, UnicastNs | LearntBySource) if mac == in_use && mac != asked => facts.keep(mac, asked),
         Claim(mac) if facts.is_mirrored && (mac != old || pinned.is_some()) => claimed(mac),
         // The source learns from a request of the asked MAC too, which may never reply.
-        StrayFrame(mac, frame)
-            if facts.is_mirrored && mac != in_use && unchanged != (Split { old: in_use, new: mac }) => {
+        StrayFrame(mac, frame) if facts.is_mirrored && mac != in_use && !is_as_without_agent(mac, frame) => {
             facts.probe(in_use, mac, frame)
         }
+        // A pinned MAC yields to what OVN learns, as it does without a check.
+        Solicitation(mac) if pinned.is_some() && mac != in_use => Claimed { mac: in_use, ns_sender: Some(mac) },
+        SourceRow(Some(mac)) if pinned.is_some_and(|(_, rival)| {
+            ![in_use, asked, rival.mac].contains(&mac) && facts.elapsed_ms >= LATE_WRITE_MS
+        }) => Stale,
         _ if event.sender().is_some_and(|mac| mac == asked || mac == in_use) => return None,
         // The sender replies to another request, and may be a proxy. So `old` is not rejected.
         Reply(mac) => claimed(mac),

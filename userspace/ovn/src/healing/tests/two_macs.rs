@@ -192,8 +192,8 @@ fn routers_keep_the_holder_although_a_host_that_never_replies_repeats_its_solici
     }
 }
 
-#[test]
-fn source_gets_its_mac_back_if_ovn_writes_a_stray_frame_during_the_check() {
+/// A world in which a check asks a MAC that has sent a unicast NS, and never replies.
+fn checking_stray_sender() -> World {
     let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
     world.advance_ms(15_000);
     world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
@@ -202,12 +202,41 @@ fn source_gets_its_mac_back_if_ovn_writes_a_stray_frame_during_the_check() {
             .frames_in(5_000)
             .contains(&Frame::Probe(HOST, NEW_MAC))
     );
+    world
+}
 
-    assert!(world.learn(world.node.group.source.ofport, HOST, NEW_MAC));
-    let write = Event::SourceRow(Some(NEW_MAC));
-    world.healer.on_event(HOST, write, &world.node, world.now);
-    world.advance_ms(300);
-    assert!(world.all_rows_have(HOST, OLD_MAC));
+#[test]
+fn late_write_of_a_stray_frame_is_undone_during_the_check_but_another_mac_is_not() {
+    for (written, expected) in [(NEW_MAC, OLD_MAC), (mac(103), mac(103))] {
+        let mut world = checking_stray_sender();
+        assert!(world.learn(world.node.group.source.ofport, HOST, written));
+        let write = Event::SourceRow(Some(written));
+        world.healer.on_event(HOST, write, &world.node, world.now);
+        world.advance_ms(100);
+        assert!(world.all_rows_have(HOST, expected));
+    }
+}
+
+#[test]
+fn routers_follow_a_multicast_ns_that_ovn_learns_from_during_the_check() {
+    for sender in [NEW_MAC, mac(103)] {
+        let mut world = checking_stray_sender();
+        world.hosts.insert(HOST, vec![Host::two_way(sender)]);
+        assert!(world.learn(world.node.group.source.ofport, HOST, sender));
+        for event in [Event::Solicitation(sender), Event::SourceRow(Some(sender))] {
+            world.healer.on_event(HOST, event, &world.node, world.now);
+        }
+        world.advance_ms(20);
+        assert!(world.all_rows_have(HOST, sender));
+    }
+}
+
+#[test]
+fn holder_that_is_briefly_away_keeps_its_rows_against_a_sender_that_ignores_the_check() {
+    let mut world = checking_stray_sender();
+    world.hosts.insert(HOST, Vec::new());
+    world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+    world.advance_and_watch(1_000, |world| assert!(world.all_rows_have(HOST, OLD_MAC)));
 }
 
 #[test]
