@@ -4,8 +4,9 @@ use std::{net::IpAddr, ops::RangeInclusive, time::Duration};
 
 use neighsteer_tests::{
     failovers::{Client, Failover, Kind, Machine, PACE, Tap, add_routes, on_link},
+    frames::unicast_solicitation,
     healing::{healing_agent, status},
-    lab::{Lab, Network},
+    lab::{BRIDGE_MAC, Lab, NODE_IPV6, Network},
     rig::{Rig, is_request, now_ms},
 };
 
@@ -97,4 +98,22 @@ fn only_one_way_neighbour_is_probed_twice_a_minute() {
         assert_probes(&tap, ip, 2, &gaps);
     }
     neighbours.assert_no_probes(&rig, &tap);
+}
+
+/// The host learns the sender's MAC, so healing probes that MAC for half a minute.
+#[test]
+fn unanswered_probes_of_a_stray_sender_raise_no_incident() {
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
+    let server = Failover::start(&rig, NETWORK, 1, Kind::DeadServer);
+    let [_, address @ IpAddr::V6(ipv6)] = server.addresses else {
+        panic!("the second address must be IPv6");
+    };
+    let tap = Tap::start(&rig.lab);
+    let frame = unicast_solicitation(server.standby.mac(), ipv6, BRIDGE_MAC, NODE_IPV6);
+    rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+
+    server.keep_sending_for(Duration::from_secs(42));
+    let requests = tap.times(|frame| is_request(frame, address));
+    assert!(requests.len() > 25, "{} requests", requests.len());
+    assert_no_incident(&rig);
 }

@@ -269,19 +269,22 @@ impl Driver {
     /// and which source addresses may be another host's.
     pub(super) fn explain_silence_to_monitor(&mut self) {
         self.monitor.addresses_being_healed.clear();
+        self.monitor.asked_at_other_mac.clear();
         for group in &self.model.topology().groups {
             let inputs = healer_inputs!(self, &group.bridge);
-            let (being_healed, foreign_sources) = self
+            let silence = self
                 .healers
                 .explain_silence(group, inputs)
                 .unwrap_or_default();
             self.monitor
-                .set_foreign_sources(&group.bridge, foreign_sources);
-            for ip in being_healed {
-                self.monitor
-                    .addresses_being_healed
-                    .insert((Arc::clone(&group.bridge), ip));
-            }
+                .set_foreign_sources(&group.bridge, silence.foreign_sources);
+            let on_bridge = |ip| (Arc::clone(&group.bridge), ip);
+            self.monitor
+                .addresses_being_healed
+                .extend(silence.being_healed.into_iter().map(on_bridge));
+            self.monitor
+                .asked_at_other_mac
+                .extend(silence.asked_at_other_mac.into_iter().map(on_bridge));
         }
     }
 

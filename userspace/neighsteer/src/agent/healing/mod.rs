@@ -147,6 +147,17 @@ impl Bridge {
     }
 }
 
+/// What a bridge's healer knows about addresses that look silent.
+#[derive(Debug, Default)]
+pub(crate) struct ExplainedSilence {
+    /// The addresses whose incidents wait for a repair.
+    pub(crate) being_healed: BTreeSet<IpAddr>,
+    /// The addresses whose unanswered requests are probes of another MAC than the routers'.
+    pub(crate) asked_at_other_mac: Vec<IpAddr>,
+    /// The addresses that the node sends from, although they may be another host's.
+    pub(crate) foreign_sources: Vec<ForeignSource>,
+}
+
 impl Healers {
     pub(crate) fn new(
         switch: &Switch,
@@ -375,13 +386,12 @@ impl Healers {
         Some((healer.take_updates(), output.repairs))
     }
 
-    /// Returns the addresses on this bridge that should not raise an incident for being silent, and
-    /// those that the node sends from although they may be another host's.
+    /// Returns what a bridge's healer knows about addresses that look silent.
     pub(crate) fn explain_silence(
         &mut self,
         group: &BridgeGroup,
         inputs: HealerInputs<'_>,
-    ) -> Option<(BTreeSet<IpAddr>, Vec<ForeignSource>)> {
+    ) -> Option<ExplainedSilence> {
         let bridge = self.bridges.get_mut(&group.bridge)?;
         let node_view = inputs.view(
             group,
@@ -390,10 +400,11 @@ impl Healers {
             self.assignments.as_ref(),
         );
         let now = self.clock.now().at;
-        Some((
-            bridge.healer.refresh_expected_silence(&node_view, now),
-            bridge.healer.refresh_foreign_sources(&node_view, now),
-        ))
+        Some(ExplainedSilence {
+            being_healed: bridge.healer.refresh_expected_silence(&node_view, now),
+            asked_at_other_mac: bridge.healer.refresh_asked_at_other_mac(&node_view, now),
+            foreign_sources: bridge.healer.refresh_foreign_sources(&node_view, now),
+        })
     }
 
     pub(crate) fn status(&self, group: &BridgeGroup, inputs: HealerInputs<'_>) -> Option<Status> {

@@ -169,6 +169,11 @@ impl NeighbourMonitor {
                     .open()
                     .any(|open| open.issue.subject == diagnosis.subject)
             };
+            let is_own_probe =
+                diagnosis.cause == Cause::NoAnswer && self.asked_at_other_mac.contains(&address);
+            if is_own_probe && !has_open_incident() {
+                return false;
+            }
             let is_held_back = self.addresses_being_healed.contains(&address)
                 && !has_open_incident()
                 && self.held_findings.may_hold(&address, now);

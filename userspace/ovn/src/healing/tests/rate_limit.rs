@@ -275,21 +275,21 @@ fn unanswered_probes_of_a_stray_sender_raise_no_incident_while_the_holder_answer
     let mut world = World::with_neighbour(Mode::Steering, HOST, Host::two_way(OLD_MAC));
     world.advance_ms(15_000);
     world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
-    let expected_silence = |world: &mut World| {
+    let explained = |world: &mut World| {
         world
             .healer
-            .refresh_expected_silence(&world.node, world.now)
+            .refresh_asked_at_other_mac(&world.node, world.now)
     };
     assert!(
         world
             .frames_in(20_000)
             .contains(&Frame::Probe(HOST, NEW_MAC))
     );
-    assert_eq!(expected_silence(&mut world), [HOST].into());
+    assert_eq!(explained(&mut world), [HOST]);
 
     world.hosts.insert(HOST, Vec::new());
-    world.advance_ms(2_000);
-    assert_eq!(expected_silence(&mut world), [].into());
+    world.advance_ms(6_000);
+    assert!(explained(&mut world).is_empty());
 }
 
 #[test]
