@@ -308,7 +308,10 @@ impl Inspection<'_> {
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
                     "{name} does not answer, and {mac} is still its MAC on {}: {request_summary}",
-                    words::count(rows.len(), "gateway router")
+                    words::count(
+                        rows.iter().filter(|row| row.1 == mac).count(),
+                        "gateway router"
+                    )
                 ),
                 format!(
                     "{check_host_advice}; if it has a new MAC, have it announce the change ({})",

@@ -55,6 +55,20 @@ fn next_hop_advice_matches_address_family() {
 }
 
 #[test]
+fn no_answer_counts_only_the_routers_that_have_the_named_mac() {
+    let mut segment = Segment::new();
+    segment.group.on_link = Arc::new(OnLink::new([], [ip(HOST)]));
+    segment.add_bindings(HOST, MAC_A, SOURCE_AND_BLUE);
+    segment.add_bindings(HOST, MAC_B, SOURCE_ONLY);
+    for _ in 0..4 {
+        segment.send_requests(ip(HOST), 2);
+        segment.advance_periods(1);
+    }
+    let what = &segment.first_open().what;
+    assert!(what.contains("its MAC on 1 gateway router:"), "{what}");
+}
+
+#[test]
 fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
     let mut segment = fast_aging_segment();
     segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
