@@ -100,20 +100,42 @@ fn only_one_way_neighbour_is_probed_twice_a_minute() {
     neighbours.assert_no_probes(&rig, &tap);
 }
 
-/// The host learns the sender's MAC, so healing probes that MAC for half a minute.
+/// The host learns the sender's MAC, so healing probes that MAC for up to half a minute.
+fn assert_no_incident_after_stray_frames(mode: &str, min_two_way_probes: usize) {
+    let (rig, _agent) = start_node(Lab::builder(), mode);
+    let two_way_server = Failover::start(&rig, NETWORK, 1, Kind::DeadServer);
+    let one_way_addresses = on_link(4, 1);
+    let one_way_server = Machine::start(&rig.lab, 2, &one_way_addresses);
+    one_way_server.set_hung(true);
+    one_way_server.claim(&one_way_addresses);
+    let pod = rig.lab.pod_netns(NETWORK);
+    let one_way_traffic = Client::queries(&pod, &one_way_addresses, PACE);
+    one_way_traffic.keep_sending_for(Duration::from_secs(3));
+
+    let tap = Tap::start(&rig.lab);
+    let addresses = [two_way_server.addresses[1], one_way_addresses[1]];
+    let frames = addresses.map(|address| {
+        let IpAddr::V6(ipv6) = address else {
+            panic!("the second address must be IPv6");
+        };
+        unicast_solicitation(two_way_server.standby.mac(), ipv6, BRIDGE_MAC, NODE_IPV6)
+    });
+    rig.lab.send_from_outside(&frames, Duration::ZERO).unwrap();
+
+    two_way_server.keep_sending_for(Duration::from_secs(46));
+    for (address, min) in addresses.into_iter().zip([min_two_way_probes, 26]) {
+        let requests = tap.times(|frame| is_request(frame, address)).len();
+        assert!(requests >= min, "{requests} requests for {address}");
+    }
+    assert_no_incident(&rig);
+}
+
 #[test]
 fn unanswered_probes_of_a_stray_sender_raise_no_incident() {
-    let (rig, _agent) = start_node(Lab::builder(), "--steer");
-    let server = Failover::start(&rig, NETWORK, 1, Kind::DeadServer);
-    let [_, address @ IpAddr::V6(ipv6)] = server.addresses else {
-        panic!("the second address must be IPv6");
-    };
-    let tap = Tap::start(&rig.lab);
-    let frame = unicast_solicitation(server.standby.mac(), ipv6, BRIDGE_MAC, NODE_IPV6);
-    rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+    assert_no_incident_after_stray_frames("--steer", 26);
+}
 
-    server.keep_sending_for(Duration::from_secs(42));
-    let requests = tap.times(|frame| is_request(frame, address));
-    assert!(requests.len() > 25, "{} requests", requests.len());
-    assert_no_incident(&rig);
+#[test]
+fn unanswered_probes_of_a_stray_sender_raise_no_incident_without_steering() {
+    assert_no_incident_after_stray_frames("--heal", 3);
 }

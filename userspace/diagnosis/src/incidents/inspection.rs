@@ -117,6 +117,8 @@ pub struct Inspection<'a> {
     pub requests: Option<&'a RequestTable>,
     /// Unanswered TCP SYNs and echo requests sent on the uplink.
     pub attempts: &'a [Attempts],
+    /// The addresses that healing probes at another MAC than the routers', which has not replied.
+    pub asked_at_other_mac: &'a [IpAddr],
     /// This node's MACs, the Node objects, and any rival claims on this node's VIPs and EgressIPs.
     pub own_addresses: &'a OwnAddresses,
     /// Whether the agent steers this bridge.
@@ -143,6 +145,7 @@ impl<'a> Inspection<'a> {
             bindings: None,
             requests: None,
             attempts: &[],
+            asked_at_other_mac: &[],
             own_addresses,
             mode: AgentMode::Observing,
             stalled: Millis(0),

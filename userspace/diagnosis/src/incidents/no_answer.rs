@@ -175,6 +175,9 @@ impl Inspection<'_> {
         if !is_unreachable || waiting.has_kept_requesting() {
             return is_unreachable;
         }
+        if self.asked_at_other_mac.contains(&address) {
+            return false;
+        }
         if !self.is_next_hop(address) {
             return self.has_more_requests_than_probes(address, series);
         }

@@ -65,7 +65,10 @@ impl Inspection<'_> {
         let changed_at = neighbour
             .changed
             .or_else(|| neighbour.claims.first().map(|newest| newest.first))?;
-        if !self.has_lasted(changed_at, LEARN_TIMEOUT_MS) {
+        // A MAC that does not reply to healing's probes may only have sent a stray frame.
+        if !self.has_lasted(changed_at, LEARN_TIMEOUT_MS)
+            || self.asked_at_other_mac.contains(&address)
+        {
             return None;
         }
 

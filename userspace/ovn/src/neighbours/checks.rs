@@ -410,10 +410,17 @@ impl NeighbourTable {
     ) -> impl Iterator<Item = IpAddr> {
         self.entries.iter().filter_map(move |(&ip, entry)| {
             let (old, trigger) = entry.state.check()?;
-            let is_other = matches!(entry.state, State::Checking { asked, .. } if asked != old);
+            let State::Checking { asked, .. } = entry.state else {
+                return None;
+            };
             let path = self.next_hops.deciding_path(ip, (ip, old), view, now);
-            let is_silent = view.traffic(path)?.is_silent(now);
-            (is_other && trigger == Trigger::Disagreement && !is_silent).then_some(ip)
+            let traffic = view.traffic(path)?;
+            // One-way traffic is always silent, although its MAC replies to probes.
+            let has_replied = view
+                .other_claim(ip, asked)
+                .is_some_and(|claim| claim.mac == old && Some(claim.at) > traffic.silent_since);
+            let has_fault = traffic.answers > 0 && traffic.is_silent(now) && !has_replied;
+            (asked != old && trigger == Trigger::Disagreement && !has_fault).then_some(ip)
         })
     }
 

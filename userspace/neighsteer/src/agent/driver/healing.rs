@@ -269,7 +269,6 @@ impl Driver {
     /// and which source addresses may be another host's.
     pub(super) fn explain_silence_to_monitor(&mut self) {
         self.monitor.addresses_being_healed.clear();
-        self.monitor.asked_at_other_mac.clear();
         for group in &self.model.topology().groups {
             let inputs = healer_inputs!(self, &group.bridge);
             let silence = self
@@ -283,8 +282,7 @@ impl Driver {
                 .addresses_being_healed
                 .extend(silence.being_healed.into_iter().map(on_bridge));
             self.monitor
-                .asked_at_other_mac
-                .extend(silence.asked_at_other_mac.into_iter().map(on_bridge));
+                .set_asked_at_other_mac(&group.bridge, silence.asked_at_other_mac);
         }
     }
 

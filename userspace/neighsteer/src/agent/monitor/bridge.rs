@@ -91,6 +91,8 @@ pub(super) struct Bridge {
     /// Unanswered TCP SYNs and echo requests from `destinations` that cannot be attributed to a
     /// firewall.
     pub(super) attempts: Vec<Attempts>,
+    /// The addresses that healing probes at another MAC than the routers'.
+    pub(super) asked_at_other_mac: Vec<IpAddr>,
     /// Why the eBPF program misses some of the uplink's traffic, if it does.
     pub(super) blind_spot: Option<BlindSpot>,
     /// Whether another program may have hidden the latest answers.
@@ -124,6 +126,7 @@ impl Bridge {
             requests: None,
             destinations: Destinations::default(),
             attempts: Vec::new(),
+            asked_at_other_mac: Vec::new(),
             blind_spot: None,
             has_missed_packets: false,
             carrier: Carrier::default(),

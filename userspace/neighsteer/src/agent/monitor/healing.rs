@@ -117,6 +117,21 @@ impl NeighbourMonitor {
         }
     }
 
+    /// Sets the addresses that healing probes at another MAC than the routers'. Such probes must not
+    /// end an incident that is open already.
+    pub(crate) fn set_asked_at_other_mac(&mut self, bridge: &str, mut addresses: Vec<IpAddr>) {
+        addresses.retain(|&address| {
+            !self.incidents.open().any(|open| {
+                matches!(open.issue.cause, Cause::NoAnswer | Cause::OldMac)
+                    && open.issue.bridge.as_deref() == Some(bridge)
+                    && open.issue.subject.address() == Some(address)
+            })
+        });
+        if let Some(bridge) = self.bridges.get_mut(bridge) {
+            bridge.asked_at_other_mac = addresses;
+        }
+    }
+
     /// Records a repair in the event log.
     pub(crate) fn record_repair(&mut self, bridge: Arc<str>, repair: Repair) {
         self.events.record_repair(bridge, repair, self.clock.now());
@@ -169,11 +184,6 @@ impl NeighbourMonitor {
                     .open()
                     .any(|open| open.issue.subject == diagnosis.subject)
             };
-            let is_own_probe =
-                diagnosis.cause == Cause::NoAnswer && self.asked_at_other_mac.contains(&address);
-            if is_own_probe && !has_open_incident() {
-                return false;
-            }
             let is_held_back = self.addresses_being_healed.contains(&address)
                 && !has_open_incident()
                 && self.held_findings.may_hold(&address, now);

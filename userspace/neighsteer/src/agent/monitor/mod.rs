@@ -145,8 +145,6 @@ pub(crate) struct NeighbourMonitor {
     pub(super) redirects: BTreeMap<String, redirect::Status>,
     /// The `(bridge, address)` pairs currently being healed.
     pub(super) addresses_being_healed: BTreeSet<(Arc<str>, IpAddr)>,
-    /// The pairs whose unanswered requests are healing's probes of another MAC than the routers'.
-    pub(super) asked_at_other_mac: BTreeSet<(Arc<str>, IpAddr)>,
     /// Whether the eBPF programs see the packets of each bridge's uplink, as of this update.
     pub(super) visibility: BTreeMap<Arc<str>, Visibility>,
     held_findings: healing::HeldFindings,
@@ -184,7 +182,6 @@ impl NeighbourMonitor {
             missed_routers: MissedRouters::new(),
             redirects: BTreeMap::new(),
             addresses_being_healed: BTreeSet::new(),
-            asked_at_other_mac: BTreeSet::new(),
             visibility: BTreeMap::new(),
             held_findings: healing::HeldFindings::default(),
             incidents: Incidents::default(),
@@ -503,6 +500,7 @@ impl NeighbourMonitor {
                     .map(|rows| rows.with_redirects(redirects).with_statics(statics, group)),
                 requests: bridge.requests.as_ref(),
                 attempts: &bridge.attempts,
+                asked_at_other_mac: &bridge.asked_at_other_mac,
                 mode: bridge.mode,
                 // When the agent or ovs-vswitchd last stalled.
                 stalled: self.last_stall,

@@ -293,6 +293,19 @@ fn unanswered_probes_of_a_stray_sender_raise_no_incident_while_the_holder_answer
 }
 
 #[test]
+fn one_way_traffic_shows_no_fault_while_a_stray_sender_is_probed() {
+    let mut world = World::with_neighbour(Mode::Steering, HOST, Host::arp_only(OLD_MAC));
+    world.advance_ms(15_000);
+    world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+    let frames = world.frames_in(20_000);
+    assert!(frames.contains(&Frame::Probe(HOST, NEW_MAC)));
+    let explained = world
+        .healer
+        .refresh_asked_at_other_mac(&world.node, world.now);
+    assert_eq!(explained, [HOST]);
+}
+
+#[test]
 fn ongoing_scan_does_not_starve_other_paths() {
     let mut world = World::new(Mode::Steering);
     for step in 0..30 {
