@@ -110,7 +110,7 @@ fn assert_no_incident_after_stray_frames(mode: &str, min_two_way_probes: usize) 
     one_way_server.claim(&one_way_addresses);
     let pod = rig.lab.pod_netns(NETWORK);
     let one_way_traffic = Client::queries(&pod, &one_way_addresses, PACE);
-    one_way_traffic.keep_sending_for(Duration::from_secs(3));
+    one_way_traffic.keep_sending_for(Duration::from_secs(8));
 
     let tap = Tap::start(&rig.lab);
     let addresses = [two_way_server.addresses[1], one_way_addresses[1]];
@@ -122,7 +122,7 @@ fn assert_no_incident_after_stray_frames(mode: &str, min_two_way_probes: usize) 
     });
     rig.lab.send_from_outside(&frames, Duration::ZERO).unwrap();
 
-    two_way_server.keep_sending_for(Duration::from_secs(46));
+    two_way_server.keep_sending_for(Duration::from_secs(60));
     for (address, min) in addresses.into_iter().zip([min_two_way_probes, 26]) {
         let requests = tap.times(|frame| is_request(frame, address)).len();
         assert!(requests >= min, "{requests} requests for {address}");

@@ -402,16 +402,22 @@ impl NeighbourTable {
         })
     }
 
-    /// Returns the addresses whose check asks another MAC, although the routers' MAC shows no fault.
+    /// Returns the addresses for which another MAC is probed, first in a check or after it, although
+    /// the routers' MAC shows no fault.
     pub(crate) fn asked_at_other_mac(
         &self,
         view: &impl View,
         now: Millis,
     ) -> impl Iterator<Item = IpAddr> {
         self.entries.iter().filter_map(move |(&ip, entry)| {
-            let (old, trigger) = entry.state.check()?;
-            let State::Checking { asked, .. } = entry.state else {
-                return None;
+            let old = entry.last_check?.mac;
+            let position = |mac| entry.candidates().position(mac);
+            let asked = match entry.state {
+                State::Checking { asked, .. } if position(asked)? < position(old)? => asked,
+                State::Stale | State::Kept { .. } | State::Split { .. } => {
+                    entry.replaced.filter(|it| it.is_announced)?.mac
+                }
+                _ => return None,
             };
             let path = self.next_hops.deciding_path(ip, (ip, old), view, now);
             let traffic = view.traffic(path)?;
@@ -420,7 +426,7 @@ impl NeighbourTable {
                 .other_claim(ip, asked)
                 .is_some_and(|claim| claim.mac == old && Some(claim.at) > traffic.silent_since);
             let has_fault = traffic.answers > 0 && traffic.is_silent(now) && !has_replied;
-            (asked != old && trigger == Trigger::Disagreement && !has_fault).then_some(ip)
+            (asked != old && entry.failed_at(old).is_none() && !has_fault).then_some(ip)
         })
     }
 

@@ -294,15 +294,40 @@ fn unanswered_probes_of_a_stray_sender_raise_no_incident_while_the_holder_answer
 
 #[test]
 fn one_way_traffic_shows_no_fault_while_a_stray_sender_is_probed() {
+    // The time of the frame decides whether the silence or the other MAC starts the check.
+    for seconds in 1..=35 {
+        let mut world = World::with_neighbour(Mode::Steering, HOST, Host::arp_only(OLD_MAC));
+        world.advance_ms(seconds * 1_000);
+        world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
+        let mut probes = 0;
+        for elapsed in 0..90 {
+            let frames = world.frames_in(1_000);
+            let explained = world
+                .healer
+                .refresh_asked_at_other_mac(&world.node, world.now);
+            if frames.contains(&Frame::Probe(HOST, NEW_MAC)) {
+                probes += 1;
+                assert_eq!(explained, [HOST], "{seconds} s + {elapsed} s");
+            }
+        }
+        assert!(probes > 30, "{probes} probes for a frame after {seconds} s");
+    }
+}
+
+#[test]
+fn dead_holder_of_one_way_traffic_shows_a_fault_after_the_stray_senders_check() {
     let mut world = World::with_neighbour(Mode::Steering, HOST, Host::arp_only(OLD_MAC));
-    world.advance_ms(15_000);
+    world.advance_ms(8_000);
     world.receive(HOST, Event::Stray(NEW_MAC, Stray::UnicastNs));
-    let frames = world.frames_in(20_000);
-    assert!(frames.contains(&Frame::Probe(HOST, NEW_MAC)));
-    let explained = world
-        .healer
-        .refresh_asked_at_other_mac(&world.node, world.now);
-    assert_eq!(explained, [HOST]);
+    world.advance_ms(5_000);
+    world.hosts.insert(HOST, Vec::new());
+    for elapsed in 0..90 {
+        world.advance_ms(1_000);
+        let explained = world
+            .healer
+            .refresh_asked_at_other_mac(&world.node, world.now);
+        assert!(elapsed < 40 || explained.is_empty(), "after {elapsed} s");
+    }
 }
 
 #[test]
