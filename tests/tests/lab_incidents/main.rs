@@ -416,9 +416,11 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     // a few, and says how many more there are.
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
 
+    // The seed decides the order of the ports, and so which networks the fan-out misses.
+    let missed = report["open"][0]["figures"]["networks"][0].as_str();
     let gateway = GATEWAY_IPV4.to_string();
     assert_eq!(
-        failing_why_step(&rig, &["tenant-99", &gateway]).as_deref(),
+        failing_why_step(&rig, &[missed.unwrap(), &gateway]).as_deref(),
         Some("answer")
     );
     assert_eq!(failing_why_step(&rig, &["default", &gateway]), None);
